@@ -7,7 +7,7 @@
     check.py grant FILE TRUST           verify the bytes of a lease's grant against a trust bundle (JSON)
     check.py bundle FILE TRUST          verify a bundle of the audit log, except for its anchors' receipts
     check.py invoice FILE TRUST         verify an invoice's bundle, and work out its amounts again
-    check.py change FILE BLOCK TRUST    verify the certificates of a change, and of the block that puts it into its place
+    check.py position FILE TRUST        verify the proof of a change's sealed position in the register
 
 It shares no code with the Rust implementation, so that the two can catch each other's mistakes.
 """
@@ -27,7 +27,6 @@ from tercet.verify.certificates import (
     salted,
     tag,
     verify_certificate,
-    verify_change,
 )
 from tercet.verify.confirmers import verify_decisions
 from tercet.verify.ed25519 import ed25519_verify
@@ -36,6 +35,7 @@ from tercet.verify.evidence import verify_evidence
 from tercet.verify.grants import read_claim, verify_grant
 from tercet.verify.logs import Note, read_leaf
 from tercet.verify.merkle import consistent, leaf_hash, root_from_inclusion, tree_root
+from tercet.verify.positions import verify_position
 from tercet.verify.trust import Trust
 
 
@@ -358,6 +358,12 @@ def check_decisions(vectors, trust):
     return len(vectors["valid"]) + len(vectors["invalid"])
 
 
+def check_positions(vectors, trust):
+    for case in vectors["invalid"]:
+        refuses(case["why"], verify_position, bytes.fromhex(case["bytes"]), trust)
+    return len(vectors["invalid"]) + check_objects(vectors["valid"], verify_position, trust)
+
+
 def check_vectors():
     folder = pathlib.Path(__file__).resolve().parent
     load = lambda name: json.loads((folder / name).read_text(encoding="utf-8"))
@@ -378,6 +384,7 @@ def check_vectors():
         ("grants of leases", check_objects(load("leases.json")["grants"], verify_grant, trust)),
         ("claims, releases, reports", check_signed(load("leases.json"), trust)),
         ("changes, links, objects, passes", check_register(load("register.json"), trust)),
+        ("positions of changes", check_positions(load("positions.json"), trust)),
         ("snapshots and bundles", check_bundles(load("bundles.json"), trust)),
         ("confirmers' decisions", check_decisions(load("decisions.json"), trust)),
     ]
@@ -387,7 +394,7 @@ def check_vectors():
 
 def main(arguments):
     verifiers = {"certificate": verify_certificate, "evidence": verify_evidence, "grant": verify_grant, "bundle": verify_bundle,
-                 "invoice": verify_invoice}
+                 "invoice": verify_invoice, "position": verify_position}
     try:
         if not arguments:
             check_vectors()
@@ -395,10 +402,6 @@ def main(arguments):
             kind, path, bundle = arguments
             trust = Trust(read_json(pathlib.Path(bundle).read_text(encoding="utf-8-sig")))
             print(json.dumps(verifiers[kind](pathlib.Path(path).read_bytes(), trust), indent=2))
-        elif len(arguments) == 4 and arguments[0] == "change":
-            trust = Trust(read_json(pathlib.Path(arguments[3]).read_text(encoding="utf-8-sig")))
-            change, link = (pathlib.Path(path).read_bytes() for path in arguments[1:3])
-            print(json.dumps(verify_change(change, link, trust), indent=2))
         else:
             print(__doc__, file=sys.stderr)
             return 2

@@ -179,7 +179,7 @@ fn a_queue_survives_two_moves_and_a_renewal_and_needs_each_of_its_rules() {
 fn a_replay_says_how_long_progress_took_or_that_it_was_not_checked() {
     let report = |line: &str| jepsen_search::Args::parse_from(line.split(' ')).report();
 
-    let checked = report("search --liar gcp --replay skew-a-ahead,vote-last-both");
+    let checked = report("search --liar aws --replay complain-both");
     assert!(checked.slowest_ms > 0 && checked.unchecked == 0, "{checked:?}");
 
     // No quorum remains without a liar of weight 2.

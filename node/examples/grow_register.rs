@@ -3,6 +3,9 @@
 //!
 //!     grow_register CLUSTER-FILE ADMINISTRATOR-KEY HEIGHT
 
+#[path = "../../state-machine/tests/clouds/ordering.rs"]
+mod ordering;
+
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use serde_json::{json, value::to_raw_value};
 use std::path::Path;
@@ -16,6 +19,7 @@ use tercet_core::fact::Fact;
 use tercet_core::ids::{EventKey, RequestId, TenantId};
 use tercet_core::mirrors;
 use tercet_core::register::change::{Change, Operation};
+use tercet_core::register::driver::Input;
 use tercet_core::register::{self, motion::DesiredState};
 use tercet_core::signature::SigningKey;
 use tercet_core::state::State;
@@ -57,22 +61,22 @@ fn main() -> Result<()> {
             let wishes = vec![clouds[0].next_cut(&last)?];
             let propose = Command::Register(register::Command::Move { at, wishes });
             clouds[0].apply(propose.clone())?;
-            send(&mut clouds, 0)?;
+            send(&mut clouds, 0, at)?;
             clouds[1].apply(propose)?;
             proposed = last.number + 1;
         } else {
             entry.submit(entry.change(&author, round)?, at)?;
         }
-        for from in [1, 2, 0] {
+        for from in [1, 2, 0].repeat(3) {
             clouds[from].lead(at)?;
-            send(&mut clouds, from)?;
+            send(&mut clouds, from, at)?;
         }
     }
     clouds.iter_mut().try_for_each(Cloud::flush)
 }
 
-/// Sends one cloud's new leaves to both others.
-fn send(clouds: &mut [Cloud; 3], from: usize) -> Result<()> {
+/// Sends one cloud's new leaves, and its message about the register, to both others.
+fn send(clouds: &mut [Cloud; 3], from: usize, at: WallMillis) -> Result<()> {
     let body = clouds[from].state.note_body().context("a cloud has no epoch")?;
     let note = SignedNote { signatures: vec![body.sign(&clouds[from].config.node, &clouds[from].key)], body };
     for to in (0..3).filter(|to| *to != from) {
@@ -80,6 +84,17 @@ fn send(clouds: &mut [Cloud; 3], from: usize) -> Result<()> {
         let held = clouds[to].state.log_size(&origin.cloud, &origin.epoch).unwrap_or(0);
         let chunks = Vec::from_iter(state.log_chunk(rows, &origin.cloud, held, &note)?);
         clouds[to].apply(Command::Mirrors(mirrors::Command::Ingest { chunks, bodies: Vec::new() }))?;
+
+        let [sender, receiver] = clouds.get_disjoint_mut([from, to])?;
+        let message = sender.state.register().message(&sender.state, &sender.rows)?.unwrap_or_default();
+        if let Some(report) = ordering::report(&receiver.state, sender.state.me(), &message) {
+            receiver.order(report, at)?;
+        }
+
+        let fetched = ordering::fetch((&receiver.state, &receiver.rows), (&sender.state, &sender.rows), &message)?;
+        let bodies = [fetched.listed, fetched.announced].concat();
+        let bodies = (!bodies.is_empty()).then_some(Input::Listed(bodies));
+        fetched.inputs.into_iter().chain(bodies).try_for_each(|input| receiver.order(input, at))?;
     }
     Ok(())
 }
@@ -95,7 +110,7 @@ impl Cloud {
     }
 
     fn apply(&mut self, command: Command) -> Result<()> {
-        let entry = Entry { at: Millis(self.state.now().0 + 10), request_id: None, command };
+        let entry = Entry { at: Millis(self.state.now().0 + 1), request_id: None, command };
         let applied = self.state.apply(0, &entry, &mut self.rows)?;
         let is_refusal = |fact: &Fact| matches!(fact, Fact::Register(register::Fact::ChangeDone { refused: true, .. }));
         ensure!(!applied.facts.iter().any(is_refusal), "a change was refused");
@@ -106,10 +121,17 @@ impl Cloud {
         self.apply(Command::Events(events::Command::Submit { created_at, items: vec![item] }))
     }
 
+    fn order(&mut self, input: Input, at: WallMillis) -> Result<()> {
+        self.apply(Command::Register(register::Command::Order { at, input: Box::new(input) }))
+    }
+
     /// Does what is due on a leader.
     fn lead(&mut self, at: WallMillis) -> Result<()> {
         if self.state.register().due().is_some_and(|due| due <= self.state.now()) {
             self.apply(Command::Register(register::Command::Go { at }))?;
+        }
+        while let Some(signed) = ordering::signatures(&self.state, &[(self.config.node.clone(), self.key.clone())]) {
+            self.order(signed, at)?;
         }
         while let Some(next) = audit::unlisted(&self.rows)? {
             let page = self.derive(&next.before, &next.cut)?.page(&self.rows, next.next)?;

@@ -7,7 +7,7 @@
 //!
 //! | purpose | items |
 //! |---|---|
-//! | Verify offline | [`certificate`] and [`confirmers`] for events, [`leases::Grant`] for roles, [`evidence`] against a cloud, [`audit::bundle`] for the audit log and invoices |
+//! | Verify offline | [`certificate`] and [`confirmers`] for events, [`leases::Grant`] for roles, [`evidence`] against a cloud, [`position`] for the order of changes, [`audit::bundle`] for the audit log and invoices |
 //! | Trust | [`certificate::TrustBundle`], [`genesis`], [`roots`], [`epochs::Opening`], [`epochs::SignerSet`], [`transparency`] |
 //! | Names, keys, time and errors | [`ids`], [`signature`], [`time`], [`rejection::Code`] |
 //! | Events | [`content`], [`cloudevents`], [`canonical`], [`events::Level`], [`events::Marks`], [`tenants`] |
@@ -66,13 +66,13 @@ pub use finality::{certificate, epochs, events, evidence};
 #[doc(hidden)]
 pub use parts::{KINDS, needs_of};
 #[doc(inline)]
-pub use register::{accounts, change};
-#[doc(hidden)]
-pub use tercet_kernel::mutant;
+pub use register::{accounts, change, position};
 #[cfg(feature = "mutants")]
 #[doc(hidden)]
 pub use tercet_kernel::mutants;
 use tercet_kernel::{base, finality};
+#[doc(hidden)]
+pub use tercet_kernel::{mutant, ordering};
 
 /// Facts: the change notifications that the state machine emits.
 #[doc(hidden)]

@@ -1,7 +1,7 @@
 //! The state machine: the only place where commands change state. [`State::apply`] runs the same phases for every entry, in the same order.
 
 use crate::base::genesis::Genesis;
-use crate::base::ids::{CloudId, HolderId, LeaseId, RequestId, Tag, TenantId};
+use crate::base::ids::{CloudId, Hash, HolderId, LeaseId, RequestId, TenantId};
 use crate::base::records::{Fatal, Records, RecordsMut, Row};
 use crate::base::rejection::{Rejection, reply};
 use crate::base::table::{Prefix, Record, Table};
@@ -16,6 +16,7 @@ use crate::finality::ledger::{self, InMemory, Ledger, Tx};
 use crate::finality::mirrors::PeerLimits;
 use crate::finality::{epochs, events, evidence};
 use crate::parts::{Declarable, Domains, Fact};
+use crate::register::driver::Wants;
 use crate::register::{self, Effect};
 use crate::replicas::Hashing;
 use serde::{Deserialize, Serialize};
@@ -184,38 +185,9 @@ impl State {
         register::DryRun::new(self.register(), &Declarable, Genesis::clone(self.genesis()), rules, time)
     }
 
-    /// The missing bodies that this cloud needs next, while it is [far behind](register::Register::is_far_behind).
-    pub fn bodies_for_replay(&self, records: &dyn Records) -> Result<BTreeSet<Tag>, Fatal> {
-        self.register().needed_bodies(self, records, &Declarable, false)
-    }
-
-    /// The missing changes and secrets of the blocks that a quorum has voted for. A correct voter has admitted them, so this
-    /// cloud does too. It may never learn their keys otherwise, if their account was in a block that was rolled back.
-    pub fn bodies_of_agreed_blocks(&self, records: &dyn Records) -> Result<BTreeSet<Tag>, Fatal> {
-        if mutant!(AgreedChangeRefused) {
-            return Ok(BTreeSet::new());
-        }
-        self.register().needed_bodies(self, records, &Declarable, true)
-    }
-
-    /// The missing bodies to ask for, in ascending order. Once a list has overflowed, those that the register needs are named
-    /// too, so that votes on invented events cannot hide a block.
-    pub fn bodies_to_fetch(&self, records: &dyn Records) -> Result<Vec<Tag>, Fatal> {
-        if self.ledger.memory().unlisted.is_empty() || mutant!(RegisterBodiesShareReserve) {
-            return Ok(self.missing_bodies(usize::MAX));
-        }
-        let mut wanted = self.bodies_for_replay(records)?;
-        wanted.extend(&self.ledger.memory().missing);
-        Ok(Vec::from_iter(wanted))
-    }
-
-    /// The events about which this cloud asks for testimony: the register's blocks, and then [`Ledger::wanted_testimony`].
-    /// The latter list lacks a block that had no body at the conviction, and the convicted cloud can fill it.
-    pub fn testimony_to_fetch(&self, records: &dyn Records) -> Result<Vec<Tag>, Fatal> {
-        let mut wanted = self.register().wanted_testimony(self, records)?;
-        let blocks = BTreeSet::from_iter(wanted.iter().copied());
-        wanted.extend(self.wanted_testimony(MAX_TESTIMONY).into_iter().filter(|tag| !blocks.contains(tag)));
-        Ok(wanted)
+    /// What this cloud lacks of the blocks that a peer has named, and of the items that the peer waits for.
+    pub fn wants(&self, records: &dyn Records, peer: usize, announced: &[Hash]) -> Result<Wants, Fatal> {
+        self.register().wants((self, records), &Declarable, peer, announced)
     }
 
     /// The ids of the requests whose replies are cached to deduplicate retries, oldest first.
@@ -312,7 +284,7 @@ impl Phases<'_> {
 /// a new block, because a block needs a timestamp.
 fn wall_time(command: &Command) -> Option<WallMillis> {
     match command {
-        Command::Register(register::Command::Go { at }) => Some(*at),
+        Command::Register(register::Command::Go { at } | register::Command::Order { at, .. }) => Some(*at),
         Command::Events(events::Command::Submit { created_at, .. }) => Some(*created_at),
         _ => None,
     }

@@ -106,6 +106,34 @@ fn nothing_knows_what_is_above_it_and_no_domain_knows_another() {
     }
 }
 
+/// `register::ordering::handover` shows that the checks of the rules before these calls work.
+#[test]
+fn only_three_calls_reach_the_legacy_protocol_and_each_follows_a_check_of_the_rules() {
+    let parts = parts();
+    let (legacy, live): (Sources, Sources) = parts.into_iter().partition(|(part, _)| part == "register/legacy");
+
+    let mut calls = Vec::new();
+    for text in live.values() {
+        for (at, _) in text.match_indices("legacy::").filter(|(at, _)| text[*at..].split_once('(').is_some_and(is_call))
+        {
+            let lines_before = Vec::from_iter(text[..at].lines().rev().take(2)).concat();
+            assert!(lines_before.contains("if !has_terms("), "{lines_before}");
+            calls.push(word(&text[at + "legacy::".len()..]));
+        }
+    }
+    assert_eq!(calls, ["apply", "before_learning", "settle"]);
+
+    // Its methods of `Register` are visible only within the folder. Other files load its state and nothing more.
+    let wider =
+        legacy["register/legacy"].lines().filter(|line| line.contains("pub(in ") || line.contains("pub(crate) "));
+    let functions = Vec::from_iter(wider.filter_map(|line| line.split_once(" fn ")).map(|(_, rest)| word(rest)));
+    assert!(functions.iter().all(|name| *name == "load"), "{functions:?}");
+
+    fn is_call((path, _): (&str, &str)) -> bool {
+        path.strip_prefix("legacy::").is_some_and(|name| name == word(name))
+    }
+}
+
 #[test]
 fn the_kernel_has_no_other_domain() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("kernel/src/domains");

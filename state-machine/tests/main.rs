@@ -19,6 +19,7 @@ mod notes;
 mod peers;
 mod placement;
 mod planted_bugs;
+mod positions;
 mod register;
 mod roles;
 mod rollouts;

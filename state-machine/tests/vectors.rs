@@ -5,8 +5,8 @@
 #![allow(clippy::disallowed_methods)] // A test may read and write files.
 
 use crate::bundles;
-use crate::root_updates;
 use crate::support::{Federation, Log, Scene, cloud, content, envelope, node, secret, seeded, vote};
+use crate::{positions, root_updates};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use tercet_core::agents::{AgentSecret, Owned, Report, Standing};
@@ -61,6 +61,7 @@ fn the_published_vectors_are_what_this_build_writes() {
         ("evidence.json", evidence()),
         ("leases.json", leases()),
         ("register.json", register()),
+        ("positions.json", positions::vectors()),
         ("bundles.json", bundles::vectors()),
         ("root-updates.json", root_updates::vectors()),
     ];
@@ -570,6 +571,7 @@ fn evidence() -> Value {
             federation.sign(both.body(Vec::new())),
         ),
         Evidence::double_lease_vote(lease_vote("web-aws"), lease_vote("web-gcp")),
+        positions::double_block(&federation, "gcp"),
     ];
     let cases = cases.map(|evidence| {
         evidence.verify(&federation.genesis, &federation.openings).expect("a proven lie");

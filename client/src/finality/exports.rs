@@ -12,7 +12,8 @@ use tercet_core::audit::bundle::{Bundle, Proven, certified_snapshot};
 use tercet_core::billing::Month;
 use tercet_core::billing::invoices::Invoice;
 use tercet_core::certificate::{Certificate, TrustBundle, Verified};
-use tercet_core::ids::{EventKey, TenantId};
+use tercet_core::ids::{EventKey, Hash, TenantId};
+use tercet_core::position;
 use tercet_core::rejection::Code;
 
 /// How long a cloud may take to send the keys that its proof needs.
@@ -34,6 +35,8 @@ pub enum Proof<'a> {
     Evidence(&'a str),
     /// The bundle of exactly this revision of a customer's closed invoice.
     InvoiceRevision(&'a str, Month, u32),
+    /// The sealed position of the change with this id in the register.
+    Position(&'a Hash),
 }
 
 /// A proof that verifies and is about the requested subject.
@@ -72,6 +75,7 @@ impl Proof<'_> {
                 let checked = verify(bytes, trust).map_err(|why| why.to_string())?;
                 matches!(checked, Checked::Evidence(it) if it.id.to_string().eq_ignore_ascii_case(id))
             }
+            Self::Position(id) => position::verify(bytes, trust).map_err(|why| why.to_string())?.change == *id,
             Self::Snapshot(number) => {
                 certified_snapshot(bytes, trust).map_err(|why| why.to_string())?.0.number == number
             }
@@ -104,6 +108,7 @@ impl Proof<'_> {
             Self::Certificate(..) | Self::Snapshot(_) => "certificate",
             Self::Bundle(..) | Self::Invoice(..) | Self::InvoiceRevision(..) => "bundle",
             Self::Evidence(_) => "evidence",
+            Self::Position(_) => "proof of a position",
         };
         Error::Refused(problem(Code::BadSignature, format!("the {what} that a cloud sent does not verify: {why}")))
     }
@@ -127,6 +132,7 @@ impl OneCloud {
                 Ok(self.bundle_of_invoice(customer, month, Some(revision)).await?.map(Bytes::from))
             }
             Proof::Evidence(id) => self.evidence(id).await,
+            Proof::Position(id) => self.position(id).await,
         }
     }
 

@@ -162,6 +162,12 @@ fn unreadable(object: &Object, error: &serde_json::Error) -> Error {
 }
 
 impl OneCloud {
+    /// The proof of a sealed change's position. It is not verified; see [`Proof::Position`](crate::exports::Proof::Position).
+    pub async fn position(&self, change: &Hash) -> Reply<bytes::Bytes> {
+        let call = Call::get(&["v1", "changes", &change.to_string(), "position"]);
+        self.parsed(&call, |answer| Ok(answer.body)).await
+    }
+
     /// Lists all objects, or those of one kind. `deleted` includes deleted objects.
     pub async fn objects(&self, kind: Option<&str>, deleted: bool) -> Reply<Objects> {
         let fetch = |cloud: Self, after: Option<String>| async move {
@@ -291,7 +297,7 @@ impl Client {
     }
 
     /// Repeats a call that submits the change `id` until a quorum of clouds gives the same outcome. Success means in force
-    /// (ordering.md, rule 3). One cloud's refusal is not final either: it may have forwarded the change, and the caller
+    /// (ordering.md, rule 6). One cloud's refusal is not final either: it may have forwarded the change, and the caller
     /// would delete the keys that it created for a change that takes effect.
     pub(crate) async fn submit_change(&self, route: &Route, id: Hash, call: &Call) -> Result<ChangeAnswer, Error> {
         // For each answer that accepts the change, whether it calls the change sealed.

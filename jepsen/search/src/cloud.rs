@@ -1,6 +1,7 @@
 //! A correct cloud of one node: its state, its clocks, and what its Raft leader proposes of another cloud's input.
 
 use crate::liar::Seen;
+use crate::ordering;
 use crate::requests::Requests;
 use std::collections::BTreeSet;
 use tercet_core::command::{Command, Entry, Reply};
@@ -10,8 +11,10 @@ use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, Hash, NodeId};
 use tercet_core::mirrors::{self, Checked, ChunkOutcome, LogChunk, PeerLimits};
 use tercet_core::records::{Fatal, MemoryRecords};
+use tercet_core::register::driver::{Input, Message};
+use tercet_core::register::link::Block;
 use tercet_core::register::{self, motion::DesiredState, motion::Motion};
-use tercet_core::rules::APPROVED_RENEWALS_SINCE;
+use tercet_core::rules::{APPROVED_RENEWALS_SINCE, TERMS_SINCE};
 use tercet_core::signature::SigningKey;
 use tercet_core::state::{Applied, State};
 use tercet_core::time::{Millis, WallMillis};
@@ -21,10 +24,13 @@ use tercet_core::{codec, wire::sha256};
 /// Before rules 12, nodes introduced every epoch below this number without an approval.
 const FIRST_RESERVED_EPOCH: u32 = 50;
 
+/// More steps than a cloud takes without a message or the passing of time.
+const MAX_STEPS: usize = 100;
+
 /// The wall clock at the start.
 const START_MS: u64 = 1_800_000_000_000;
 
-/// Limits that a few steps reach. A writer's four attempts and the two reserved numbers must fit into half a jump.
+/// Limits that a few steps reach. The jump must leave the legacy protocol room before a handover.
 fn limits() -> PeerLimits {
     let mut limits = PeerLimits::default();
     (limits.chunk_leaves, limits.missing_bodies, limits.jump, limits.signer_sets) = (2, 2, 16, 4);
@@ -119,15 +125,6 @@ impl Cloud {
         Ok(())
     }
 
-    /// Makes room for the blocks of a correct cloud whose clock is ahead. Their bodies are refused until their time has
-    /// come. A real list holds days of them, and one of two would be full at once.
-    pub fn allow_for_skew(&mut self) {
-        let mut limits = self.state.limits();
-        limits.missing_bodies = 2 * limits.jump as usize;
-        self.state.set_limits(limits);
-        self.replica.iter_mut().for_each(|replica| replica.0.set_limits(limits));
-    }
-
     pub fn apply(&mut self, command: Command) -> Result<Applied, Fatal> {
         self.index += 1;
         let entry = Entry { at: self.clock(), request_id: None, command };
@@ -163,11 +160,31 @@ impl Cloud {
         self.apply(Command::Register(register::Command::Move { at: self.wall(), wishes: vec![wish.clone()] })).map(drop)
     }
 
-    /// Agrees to a proposal whose date is too far from this cloud's clock, if there is one.
-    pub fn answer(&mut self, wish: DesiredState) -> Result<(), Fatal> {
-        let Some(date) = wish.unanswered(&self.state, &self.records, self.clock())? else { return Ok(()) };
-        self.apply(Command::Register(register::Command::Answer { at: self.wall(), wishes: vec![(date, wish)] }))
-            .map(drop)
+    pub fn order(&self, input: Input) -> Command {
+        Command::Register(register::Command::Order { at: self.wall(), input: Box::new(input) })
+    }
+
+    /// Takes the steps of the ordering protocol that are due, and signs what they decide.
+    pub fn work(&mut self) -> Result<(), Fatal> {
+        for _ in 0..MAX_STEPS {
+            let is_due =
+                self.rules()? >= TERMS_SINCE && self.state.register().due().is_some_and(|it| it <= self.clock());
+            match ordering::signatures(&self.state, std::slice::from_ref(&self.signer)) {
+                Some(signed) => self.apply(self.order(signed))?,
+                None if is_due => self.apply(Command::Register(register::Command::Go { at: self.wall() }))?,
+                None => return Ok(()),
+            };
+        }
+        Err(Fatal(format!("{} never stops taking steps", self.id())))
+    }
+
+    pub fn take_message(&mut self, from: &CloudId, message: &Message) -> Result<(), Fatal> {
+        if self.rules()? >= TERMS_SINCE
+            && let Some(report) = ordering::report(&self.state, from, message)
+        {
+            self.apply(self.order(report))?;
+        }
+        self.work()
     }
 
     /// Takes root updates, epoch certificates and signer sets that the cloud `by` shows.
@@ -260,10 +277,7 @@ impl Cloud {
         let Some(tenant) = state.tenant(&content.tenant).filter(|it| it.id.is_reserved()) else { return Ok(true) };
         if let Some(signature) = signature {
             let is_known = register::admits(records, state.genesis(), content, signature.key())?.is_ok();
-            let tag = tenant.secret.tag(state.roots().fed_id(), &tenant.id, &content.key);
-            return Ok(is_known
-                || state.quorum_voted_on(records, content)?
-                || state.bodies_of_agreed_blocks(records)?.contains(&tag));
+            return Ok(is_known || state.quorum_voted_on(records, content)?);
         }
         // A convicted cloud has no budget for bodies that no other cloud voted for.
         if state.is_frozen(from) {
@@ -273,10 +287,7 @@ impl Cloud {
                 return Ok(false);
             }
         }
-        match register::link_time(content) {
-            Some(time) => register::admits_time(state, records, content, (time, self.wall())),
-            None => Ok(Motion::read(content).is_some()),
-        }
+        Ok(Motion::read(content).is_some() || Block::read(content).is_some())
     }
 }
 

@@ -52,7 +52,7 @@ pub struct Args {
     /// Go on past violations of these invariants
     #[arg(long, value_name = "NAMES", value_delimiter = ',', hide_possible_values = true)]
     skip: Vec<Invariant>,
-    /// Also report known faults, and what a lie from before the switch breaks after it
+    /// Also report what a lie from before the switch breaks after it
     #[arg(long)]
     strict: bool,
     /// Take no steps of these kinds

@@ -3,12 +3,14 @@
 
 use crate::auditor::Obtained;
 use crate::cloud::Cloud;
-use crate::judge::{Invariant, MAX_PROPOSAL_AGE_MS};
+use crate::judge::Invariant;
 use crate::world::World;
 use tercet_core::certificate::TrustBundle;
 use tercet_core::epochs;
 use tercet_core::events::{EventRecord, Level, RecordedVote};
 use tercet_core::ids::Hash;
+use tercet_core::ordering::MAX_SKEW_MS;
+use tercet_core::register::waits::Wait;
 use tercet_core::rules::{FINAL_SEALS_SINCE, PEERS_SINCE};
 
 /// A broken invariant, with the facts on which an exception can depend.
@@ -18,10 +20,12 @@ pub enum Violation<'a> {
     Of(Invariant),
     /// Changes do not go on. If that is excused, they must after the liar's replacement.
     Stop,
+    /// Changes need an operator who corrects the clocks.
+    Clocks,
     /// A cloud refuses every block after the replacement. If that is excused, its renewal must help.
     RefusedBlocks,
     /// This proposal was executed long after the time at which a correct cloud last wanted it.
-    OldProposal { change: Hash, wanted: u64 },
+    OldProposal { change: Hash },
     /// A cloud now builds an event's certificate at a lower level, or not at all. `is_gone` says that it refuses the
     /// request with `certificate_gone`.
     LostCertificate { before: Obtained, level: Option<Level>, is_gone: bool, record: &'a EventRecord },
@@ -75,7 +79,7 @@ pub const EXCEPTIONS: &[Exception] = &[
         sentence: "A proposal can still take effect at any age if a correct cloud voted to execute it under such a \
                    release.",
         covers: |world, violation| {
-            let Violation::OldProposal { change, .. } = violation else { return false };
+            let Violation::OldProposal { change } = violation else { return false };
             world.memory.voted_before_switch.contains(&change) && !world.memory.is_strict
         },
     },
@@ -83,25 +87,24 @@ pub const EXCEPTIONS: &[Exception] = &[
     Exception {
         sentence: "takes effect only if a correct cloud wanted it at most 20 minutes before one voted to execute it.",
         covers: |world, violation| {
-            let Violation::OldProposal { change, .. } = violation else { return false };
+            let Violation::OldProposal { change } = violation else { return false };
             world.memory.voted_in_time.contains(&change)
         },
     },
     Exception {
-        sentence: "**A proposal can take effect after a long stop of the cloud that made it.**",
+        sentence: "Changes stop, with an alert, while no two correct clouds' clocks agree within five minutes.",
         covers: |world, violation| {
-            let Violation::OldProposal { wanted, .. } = violation else { return false };
-            world.memory.stopped_at.is_some_and(|at| at.abs_diff(wanted) <= MAX_PROPOSAL_AGE_MS)
-                && !world.memory.is_strict
+            let [one, other] = [0, 1].map(|at| world.clouds[at].wall().0);
+            matches!(violation, Violation::Clocks) && one.abs_diff(other) > MAX_SKEW_MS
         },
     },
     Exception {
         sentence: "No cloud is Byzantine while another loses its state or is being replaced.",
         covers: |world, violation| match violation {
-            // A renewed cloud writes no block until it has the liar's history, so it cannot lead.
+            // A renewed cloud takes its lock from both peers.
             Violation::Stop => world.clouds.iter().any(|cloud| {
-                cloud.state.lacks_history(&cloud.records) == Ok(true)
-                    && cloud.state.lacks_history_of(&cloud.records) == Ok(vec![world.third.clone()])
+                world.memory.has_lost
+                    && cloud.state.register().wait(&cloud.state, &cloud.records, cloud.wall()) == Ok(Wait::Recovery)
             }),
             // It has also forgotten which of the liar's votes it has audited.
             Violation::Of(Invariant::Audits) | Violation::Revived => world.memory.has_lost,

@@ -2,18 +2,21 @@
 //! its connections open, so its log is relayed only where a node would relay it even then.
 
 use crate::cloud::{Cloud, ingest};
+use crate::ordering;
 use std::collections::BTreeSet;
 use tercet_core::command::Command;
 use tercet_core::epochs;
 use tercet_core::evidence::{self, Evidence, Statement};
 use tercet_core::ids::{CloudId, EpochId, Tag};
 use tercet_core::records::Fatal;
-use tercet_core::register;
+use tercet_core::register::{self, driver::Input};
 use tercet_core::rules::KEPT_CHECKPOINTS_SINCE;
+use tercet_core::state::MAX_TESTIMONY;
 use tercet_core::transparency::SignedNote;
 
 impl Cloud {
-    /// Takes what a connection brings at once: the switch, keys, evidence and the other cloud's own log.
+    /// Takes what a connection brings at once: the switch, keys, evidence, the other cloud's own log, and its message
+    /// about the register.
     pub fn read(&mut self, from: &mut Cloud) -> Result<(), Fatal> {
         let rules = from.rules()?;
         if rules > self.rules()? {
@@ -26,12 +29,27 @@ impl Cloud {
             }
         }
 
-        let Some(note) = from.note() else { return Ok(()) };
-        let (cloud, epoch) = (from.id(), note.body.origin.epoch);
-        if self.state.epoch_to_pull(&self.records, cloud, cloud)? == Some(epoch) {
-            self.pull(from, cloud, &epoch, &note)?;
+        if let Some(note) = from.note() {
+            let (cloud, epoch) = (from.id(), note.body.origin.epoch);
+            if self.state.epoch_to_pull(&self.records, cloud, cloud)? == Some(epoch) {
+                self.pull(from, cloud, &epoch, &note)?;
+            }
         }
-        Ok(())
+        self.read_message(from)
+    }
+
+    fn read_message(&mut self, from: &mut Cloud) -> Result<(), Fatal> {
+        from.work()?;
+        let Some(message) = from.state.register().message(&from.state, &from.records)? else { return self.work() };
+        self.take_message(from.id(), &message)?;
+
+        let fetched = ordering::fetch((&self.state, &self.records), (&from.state, &from.records), &message)?;
+        let listed = (!fetched.listed.is_empty()).then_some(Input::Listed(fetched.listed));
+        for input in fetched.inputs.into_iter().chain(listed) {
+            self.offer(self.order(input))?;
+        }
+        self.take_bodies(from.id(), fetched.announced)?;
+        self.work()
     }
 
     /// Reads a log up to a checkpoint. Returns whether it fits the mirror.
@@ -86,10 +104,7 @@ impl Cloud {
 
     /// The missing bodies to ask each of the `connected` clouds for now.
     pub fn due_bodies(&mut self, connected: &[CloudId]) -> Result<Vec<BTreeSet<Tag>>, Fatal> {
-        let mut wanted = BTreeSet::from_iter(self.state.bodies_to_fetch(&self.records)?);
-        if self.state.register().replay_progress().is_some() {
-            wanted.extend(self.state.bodies_for_replay(&self.records)?);
-        }
+        let wanted = BTreeSet::from_iter(self.state.missing_bodies(usize::MAX));
         self.requests.update(&wanted, self.state.register().head().results.height);
         Ok(self.requests.take_due(connected, self.now))
     }
@@ -120,7 +135,7 @@ impl Cloud {
     }
 
     fn fetch_testimony(&mut self, from: &Cloud) -> Result<(), Fatal> {
-        let wanted = self.state.testimony_to_fetch(&self.records)?;
+        let wanted = self.state.wanted_testimony(MAX_TESTIMONY);
         let has_liar = !self.state.evidence_ids().is_empty() || self.state.has_retired();
         if (wanted.is_empty() && !has_liar) || self.state.is_flagged(from.id()) {
             return Ok(());

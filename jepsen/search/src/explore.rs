@@ -34,7 +34,7 @@ pub struct Search {
     pub setups: Vec<Setup>,
     /// The invariants that are not checked.
     pub skipped: BTreeSet<Invariant>,
-    /// Whether neither a lie under older rules nor a known fault excuses anything.
+    /// Whether a lie under older rules excuses nothing.
     pub is_strict: bool,
     /// The kinds of steps that it takes.
     pub kinds: Vec<Kind>,

@@ -13,10 +13,10 @@ use tercet_core::events::{EventRecord, Level, RecordedVote};
 use tercet_core::genesis::CLOUDS;
 use tercet_core::ids::{CloudId, Hash, Tag};
 use tercet_core::records::Fatal;
-use tercet_core::register::{self, Progress, link::Place};
+use tercet_core::register::{self, Progress, link::Place, waits::Position};
 
 /// How long after a correct cloud last wanted it a proposal may be executed, with a clock that is ten minutes off.
-pub const MAX_PROPOSAL_AGE_MS: u64 = 30 * 60_000;
+const MAX_PROPOSAL_AGE_MS: u64 = 30 * 60_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
@@ -86,7 +86,7 @@ pub struct Memory {
     pub skipped: BTreeSet<Invariant>,
     /// When a correct cloud last wanted each cloud's outage.
     pub wanted: BTreeMap<CloudId, u64>,
-    /// Whether neither a lie under older rules nor a known fault excuses anything.
+    /// Whether a lie under older rules excuses nothing.
     pub is_strict: bool,
     /// Whether the liar has lied before both correct clouds had switched.
     pub has_lied_before_switch: bool,
@@ -98,8 +98,6 @@ pub struct Memory {
     pub voted_before_switch: BTreeSet<Hash>,
     /// The changes that a correct cloud had voted to execute before a day passed, while an outage was still wanted.
     pub voted_in_time: BTreeSet<Hash>,
-    /// When a correct cloud was last stopped for a day.
-    pub stopped_at: Option<u64>,
     pub has_lost: bool,
     /// Whether the liar has sent a burst of checkpoints that contradict each other.
     pub has_many_checkpoints: bool,
@@ -220,7 +218,7 @@ impl World {
             }
 
             let is_allowed = self.memory.wanted.get(about).is_some_and(|&wanted| {
-                self.is_recent(wanted) || self.excuses(Violation::OldProposal { change: outage.change, wanted })
+                self.is_recent(wanted) || self.excuses(Violation::OldProposal { change: outage.change })
             });
             let why =
                 || format!("{} records that {about} is down, which no correct cloud has wanted lately", state.me());
@@ -332,8 +330,7 @@ impl World {
     /// The cloud that refuses the others' blocks, because it alone has sealed one.
     fn misled_cloud(&self) -> Option<Side> {
         let register = |at: usize| self.clouds[at].state.register();
-        let refuses =
-            |at: usize| register(at).sealed() > register(1 - at).sealed() && !register(at).objections().is_empty();
+        let refuses = |at: usize| register(at).sealed() > register(1 - at).sealed();
         [Side::A, Side::B].into_iter().find(|at| refuses(*at as usize))
     }
 
@@ -347,7 +344,7 @@ impl World {
         let is_checked = !self.memory.skipped.contains(&invariant);
         match self.run(if is_checked { BOUND_MS } else { BOUND_MS / 6 }, holds)? {
             true => Ok(()),
-            false => Err(invariant.broken(format!("90 s are not enough until {what}: {}", self.summary()))),
+            false => Err(invariant.broken(format!("75 s are not enough until {what}: {}", self.summary()))),
         }
     }
 
@@ -366,6 +363,9 @@ impl World {
     pub fn check_progress(&mut self) -> Result<Ending, Fault> {
         let begun = self.now;
         self.is_cut = false;
+        if self.excuses(Violation::Clocks) {
+            self.clouds.iter_mut().for_each(|cloud| cloud.wall_ahead = 0);
+        }
         self.switch(0)?;
         self.exchange(true)?;
         if !self.are_quorum() {
@@ -447,17 +447,18 @@ impl World {
 
     /// One line about each correct cloud's register.
     pub fn summary(&self) -> String {
-        let line = |Cloud { state, .. }: &Cloud| {
-            let (register, head) = (state.register(), state.register().head());
-            let (range, number) = (head.place.number >> 32, head.place.number as u32);
+        let line = |cloud @ Cloud { state, records, .. }: &Cloud| {
+            let register = state.register();
+            let Position { height, term, .. } = register.position();
             let convicted =
                 if state.is_flagged(&self.third) { format!(", does not count {}", self.third) } else { String::new() };
-            let refusal = |(block, why): &(Place, _)| format!(", refuses block {} because {why}", block.number as u32);
-            let refused = String::from_iter(register.objections().iter().take(1).map(refusal));
+            let wait =
+                register.wait(state, records, cloud.wall()).map_or_else(|fatal| fatal.0, |wait| wait.to_string());
             format!(
-                "{} is at height {} (number {range}.{number}), sealed {}, waiting {}, missing {}{convicted}{refused}",
+                "{} is at height {height} in term {} of epochs {:?}, sealed {}, waiting {}, missing {}{convicted}: {wait}",
                 state.me(),
-                head.results.height,
+                term.number,
+                term.era.epochs,
                 register.sealed(),
                 register.waiting(),
                 state.missing_body_count(),

@@ -2,6 +2,7 @@
 //! says that the operator signs too. The search and the simulation deliver what it has made.
 
 use crate::forger::{Branch, vote_for};
+use crate::leader::{self, Orders};
 use crate::steps::{
     Act, Age, Burst, Claim, Dissent, How, Number, Parent, Past, Renewal, Sets, Subject, To, Twist, Votes, Whose,
 };
@@ -33,7 +34,7 @@ const MAX_BURST: u64 = 150;
 /// The liar remembers so many of its checkpoints.
 const MAX_SIGNED: usize = 16;
 const RANGE: u64 = 1 << 32;
-const JUNK: Hash = Hash([0xEE; 32]);
+pub(crate) const JUNK: Hash = Hash([0xEE; 32]);
 
 /// A correct cloud, as the liar sees it.
 #[derive(Clone, Copy)]
@@ -56,6 +57,7 @@ pub struct Face {
     pub evidence: Vec<(Evidence, Option<PackedBody>)>,
     /// Its answer to a request for testimony, which it holds back until it has sent that evidence.
     pub testimony: Option<Statement>,
+    pub orders: Orders,
     note: NoteBody,
     signers: Signers,
     /// Its checkpoint after each act, sent or not, oldest first.
@@ -130,6 +132,7 @@ impl Liar {
             earlier,
             evidence,
             testimony: None,
+            orders: Orders::default(),
             note,
             signers,
             signed: Vec::new(),
@@ -170,8 +173,12 @@ impl Liar {
                 }
                 hand.face.remember_checkpoint();
             }
+
+            // Statements are in no log, so each receiver always gets its own.
+            self.faces[side].order(act, side, [seen, peer]);
             if !self.is_forked {
-                self.faces[1 - side] = self.faces[side].clone();
+                let orders = std::mem::take(&mut self.faces[1 - side].orders);
+                self.faces[1 - side] = Face { orders, ..self.faces[side].clone() };
             }
         }
     }
@@ -189,6 +196,13 @@ impl Face {
 
     fn sign(&self, body: NoteBody) -> SignedNote {
         sign(body, &self.signers)
+    }
+
+    fn order(&mut self, act: Act, side: usize, clouds: [Seen<'_>; 2]) {
+        let mut sets = self.keys.iter().filter(|keys| !keys.is_root_update()).map(SignerSet::from);
+        if let Some(set) = sets.rfind(|set| (set.epoch, set.serial) == (self.epoch, self.serial)) {
+            self.orders.act(act, side, clouds, ((self.note.origin.epoch, &set), &self.signers));
+        }
     }
 
     fn remember_checkpoint(&mut self) {
@@ -233,22 +247,29 @@ impl Seen<'_> {
         (size.saturating_sub(RECENT)..size).filter_map(vote).collect()
     }
 
-    /// The block of this cloud's latest vote.
+    /// The legacy block of this cloud's latest vote.
     pub(crate) fn voted(&self) -> Option<Place> {
         let (vote, number) = self.votes().into_iter().rev().find_map(|(vote, key)| Some((vote, number_of(&key)?)))?;
         self.place_of(&vote, number)
     }
 
-    /// The changes in the blocks that this cloud has voted for lately.
+    /// The changes in the blocks that this cloud has voted for or accepted lately.
     pub(crate) fn voted_changes(&self) -> Vec<Hash> {
         let places = self.votes().into_iter().filter_map(|(vote, key)| self.place_of(&vote, number_of(&key)?));
-        places.filter_map(|place| self.block(place)).flat_map(|(_, block)| block.changes).collect()
+        let legacy = places.filter_map(|place| self.block(place)).flat_map(|(_, block)| block.changes);
+        legacy.chain(leader::accepted_items(*self)).collect()
     }
 
     fn place_of(&self, vote: &Vote, number: u64) -> Option<Place> {
         let secret = &self.state.tenant(&links())?.secret;
         let contents = self.state.record_of(self.records, &vote.tag).ok()??.contents;
         Some(Place { number, link: contents.into_iter().find(|it| secret.salted_content(it) == vote.content)? })
+    }
+
+    /// The ids of the latest proposals that this cloud holds.
+    pub(crate) fn proposals(&self) -> Vec<Hash> {
+        let keys = self.events(&links()).filter_map(|record| record.key).filter(|it| it.1.source() == MOTIONS);
+        keys.filter_map(|(_, key)| key.id().parse().ok()).collect()
     }
 
     fn events(&self, tenant: &TenantId) -> impl Iterator<Item = EventRecord> + use<> {
@@ -287,13 +308,12 @@ impl<'a> Hand<'a> {
             Act::Renew(renewal, past) => self.renew(renewal, past)?,
             Act::Signers(sets) => self.add_signers(sets),
             Act::Recall(age) => self.recall(age),
-            Act::Relay(_) | Act::Join | Act::Supply => {}
+            Act::Relay(_) | Act::Join | Act::Supply | Act::Offer(..) | Act::Accept(_) | Act::Complain => {}
             _ if self.face.invented > MAX_INVENTED => {}
             Act::Block(number, parent, twist) => {
                 let link = self.link(parent, twist)?;
                 self.write_block(self.number(number, link.parent.number)?, link)?;
             }
-            Act::Vote(number) => self.vote_on_number(self.number(number, self.seen.voted()?.number)?)?,
             Act::Burst(burst) => self.burst(burst)?,
             Act::Dissent(dissent) => self.dissent(dissent)?,
             Act::Motion(subject, date) => {
@@ -403,8 +423,7 @@ impl<'a> Hand<'a> {
             Twist::Empty => link.changes.clear(),
             Twist::Reversed => link.changes.reverse(),
             Twist::Proposals | Twist::Old => {
-                let keys = seen.events(&links()).filter_map(|record| record.key).filter(|it| it.1.source() == MOTIONS);
-                link.changes = keys.filter_map(|(_, key)| key.id().parse().ok()).collect();
+                link.changes = seen.proposals();
                 link.time = if twist == Twist::Old { parent.time } else { time };
             }
             Twist::Unknown => link.changes.push(JUNK),
@@ -424,7 +443,7 @@ impl<'a> Hand<'a> {
     }
 
     fn number(&self, number: Number, parent: u64) -> Option<u64> {
-        let (base, voted) = (parent.max(self.floor()), self.seen.voted()?.number);
+        let (base, voted) = (parent.max(self.floor()), self.seen.voted().unwrap_or_default().number);
         let from = match number {
             Number::Next => base.max(voted) + 1,
             Number::Range => self.floor() + RANGE + 1,
@@ -508,30 +527,21 @@ impl<'a> Hand<'a> {
         self.write(Motion { at: WallMillis(at), operation, why: self.face.invented.to_string() }.content()?)
     }
 
-    fn vote_on_number(&mut self, number: u64) -> Option<()> {
-        self.face.invented += 1;
-        self.vote(Vote { envelope: stated(number), ..blind(self.seen.state.tag(&links(), &link::key(number))?) });
-        Some(())
-    }
-
     fn invent_tag(&mut self) -> Tag {
         self.face.invented += 1;
         Tag(sha256(format!("{} {}", self.side, self.face.invented).as_bytes()).0)
     }
 
-    /// Appends more than the list or the window that the leaves go into can hold.
+    /// Appends more than the list that the leaves go into can hold.
     fn burst(&mut self, burst: Burst) -> Option<()> {
         let limits = self.seen.state.limits();
         let count = match burst {
-            Burst::Range | Burst::Numbers => 4 * limits.jump + 1,
-            Burst::Blocks | Burst::Pairs | Burst::Notices => limits.jump,
             Burst::Checkpoints => 12,
             Burst::Forks => MAX_CONTENTS as u64,
             _ => 3 * limits.missing_bodies.min(MAX_BURST as usize) as u64 + 1,
         };
         let (link, now) = (self.link(Parent::Head, Twist::Empty)?, self.seen.wall.0);
-        let is_ahead = matches!(burst, Burst::Range | Burst::Pairs);
-        let first = self.number(if is_ahead { Number::Range } else { Number::Next }, link.parent.number)?;
+        let first = self.number(Number::Next, link.parent.number)?;
         let rival = |at: u64| Block { time: WallMillis(link.time.0 + 2 * at), ..link.clone() };
 
         for at in 0..count.min(MAX_BURST) {
@@ -539,20 +549,9 @@ impl<'a> Hand<'a> {
             match burst {
                 Burst::Votes => self.vote(blind(tag)),
                 Burst::Held => self.face.branch.push(Leaf::Held { config: 0, tag }),
-                Burst::Notices => {
-                    let tag = self.seen.state.tag(&links(), &link::key(first + at))?;
-                    self.face.branch.push(Leaf::Held { config: 0, tag });
-                }
                 Burst::Checkpoints => _ = self.sign_earlier([self.seen.state.own_size().checked_sub(at)?, 1 + at]),
                 Burst::Proposals => self.propose("nothing", tag.to_string(), now)?,
-                Burst::Reports => {
-                    let change = self.seen.state.register().waiting_ids().next().unwrap_or(&JUNK);
-                    self.propose("overdue", change.to_string(), now)?;
-                }
-                Burst::Range | Burst::Numbers => self.vote_on_number(first + at)?,
-                Burst::Blocks => self.write_block(first + at, link.clone())?,
                 Burst::Twins => self.write_again(first, rival(at))?,
-                Burst::Pairs => (0..2).try_for_each(|twin| self.write_again(first + at, rival(twin)))?,
                 Burst::Forks => self.prove_fork(rival(at).content(first))?,
             }
         }

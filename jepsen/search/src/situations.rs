@@ -78,7 +78,6 @@ impl World {
     /// In which respects the two correct clouds differ. Walks go on from states that are new in this.
     pub fn differences(&self) -> Vec<u8> {
         let facts = |cloud @ Cloud { state, .. }: &Cloud| {
-            let voted = cloud.seen().voted().unwrap_or_default().number;
             let (register, liar) = (state.register(), state.opening(&self.third).map_or(0, |it| it.number));
             let counts = [
                 register.waiting(),
@@ -87,7 +86,9 @@ impl World {
                 state.signer_sets().len(),
                 state.lacks_history_of(&cloud.records).map_or(0, |it| it.len()),
             ];
-            [register.head().place.number, register.sealed(), liar.into(), voted, voted >> 32, cloud.wall().0]
+            let position = register.position();
+            let branch = u64::from(position.hash.0[0]);
+            [position.height, branch, position.term.number, register.sealed(), liar.into(), cloud.wall().0]
                 .into_iter()
                 .chain(counts.map(|it| it as u64))
         };

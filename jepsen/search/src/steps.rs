@@ -40,18 +40,16 @@ options! {
     Claim true: True "true", Huge "huge", Stale "stale", False "false", Ahead "slightly overstated", Absent "absent";
     Number true: Next "the next number", Range "a number of the next range", Last "the last allowed number",
         Same "the receiver's latest number", Beyond "a number beyond the allowed ones";
-    Parent false: Head "the last executed block", Voted "the block of the receiver's latest vote",
+    Parent false: Head "the last executed block", Voted "the block of the receiver's latest vote or accept",
         Below "the parent of the last executed block", Own "its own latest block", Missing "no known block";
     Twist false: Plain "lists the waiting changes", Empty "is empty", Reversed "lists the waiting changes backwards",
         Proposals "lists all known proposals", Unknown "lists an unknown change", Results "names the receiver's results",
-        Wrong "names false results", Sealed "repeats its parent's sealed height", Early "is dated five minutes ahead",
-        Old "lists all known proposals under its parent's date", Rules "names the newest rules";
+        Wrong "names false results", Sealed "names a wrong sealed height", Early "is dated five minutes ahead",
+        Old "lists all known proposals under its parent's date", Rules "names newer rules";
     Burst true: Votes "votes on invented events", Proposals "meaningless proposals",
-        Range "votes on the first numbers of the next range", Numbers "votes on the next numbers",
-        Held "notices of invented events", Notices "notices of the next blocks",
+        Held "notices of invented events",
         Checkpoints "true checkpoints that are earlier, and contradict each other",
-        Blocks "empty blocks", Twins "blocks of one number", Pairs "two blocks for each number of the next range",
-        Reports "reports of overdue changes", Forks "proofs of its own forks, with blocks of one number";
+        Twins "legacy blocks of one number", Forks "proofs of its own forks, with legacy blocks of one number";
     Dissent true: Other "votes for another content of each event", Reject "rejects each event",
         Held "announces each event as QUARANTINED", Future "votes on the next events ahead of time", Twice "votes a second time on the latest event or block",
         Again "votes like the other cloud on each event, also where it has voted", Invented "votes on an invented event",
@@ -85,8 +83,10 @@ pub enum Act {
     Echo(Votes, Whose),
     Audit(Claim, Whose),
     Close(Claim),
+    Offer(Parent, Twist),
+    Accept(Whose),
+    Complain,
     Block(Number, Parent, Twist),
-    Vote(Number),
     Burst(Burst),
     Dissent(Dissent),
     Motion(Subject, Date),
@@ -126,14 +126,16 @@ fn lie(act: Act, pick: Pick<'_>) -> Step {
     Step::Lie(act, To::pick(pick), How::pick(pick))
 }
 
-pub const LIES: [Kind; 16] = [
+pub const LIES: [Kind; 18] = [
     ("bridge", |p| Step::Lie(Act::Bridge, To::pick(p), How::Whole)),
     ("serve", |p| lie(Act::Serve, p)),
     ("echo", |p| lie(Act::Echo(Votes::pick(p), Whose::pick(p)), p)),
     ("audit", |p| lie(Act::Audit(Claim::pick(p), Whose::pick(p)), p)),
     ("close", |p| lie(Act::Close(Claim::pick(p)), p)),
     ("block", |p| lie(Act::Block(Number::pick(p), Parent::pick(p), Twist::pick(p)), p)),
-    ("vote", |p| lie(Act::Vote(Number::pick(p)), p)),
+    ("offer", |p| Step::Lie(Act::Offer(Parent::pick(p), Twist::pick(p)), To::pick(p), How::Whole)),
+    ("accept", |p| Step::Lie(Act::Accept(Whose::pick(p)), To::pick(p), How::Whole)),
+    ("complain", |p| Step::Lie(Act::Complain, To::pick(p), How::Whole)),
     ("burst", |p| lie(Act::Burst(Burst::pick(p)), p)),
     ("dissent", |p| lie(Act::Dissent(Dissent::pick(p)), p)),
     ("motion", |p| lie(Act::Motion(Subject::pick(p), Date::pick(p)), p)),
@@ -255,15 +257,19 @@ impl FromStr for Step {
 impl Display for Act {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Serve => write!(f, "votes like the receiver, and audits both logs truly"),
+            Self::Serve => write!(f, "votes and accepts like the receiver, and audits both logs truly"),
             Self::Bridge => {
                 write!(f, "passes each cloud's log on to the other, and votes and audits like the receiver")
             }
             Self::Echo(votes, whose) => write!(f, "copies the {votes} from {whose}"),
             Self::Audit(claim, whose) => write!(f, "signs a checkpoint whose audit of {whose} is {claim}"),
             Self::Close(claim) => write!(f, "signs a checkpoint whose closings are {claim}"),
-            Self::Block(number, parent, twist) => write!(f, "writes a block with {number} on {parent}, which {twist}"),
-            Self::Vote(number) => write!(f, "votes for a block that does not exist, with {number}"),
+            Self::Block(number, parent, twist) => {
+                write!(f, "writes a legacy block with {number} on {parent}, which {twist}")
+            }
+            Self::Offer(parent, twist) => write!(f, "offers, if it leads, a block on {parent}, which {twist}"),
+            Self::Accept(whose) => write!(f, "accepts and relays the blocks of the clouds that write {whose}"),
+            Self::Complain => write!(f, "complains about the receiver's term"),
             Self::Burst(burst) => write!(f, "appends a burst of {burst}"),
             Self::Dissent(dissent) => write!(f, "{dissent}"),
             Self::Motion(subject, date) => write!(f, "proposes that {subject} is down, dated {date}"),
@@ -312,9 +318,9 @@ pub fn draw(random: &mut fastrand::Rng, kinds: &[Kind], count: usize) -> Vec<Ste
     while bag.is_empty() {
         for kind in kinds {
             let (percent, weight) = match kind.0 {
-                "serve" | "block" | "change" => (80, 2),
-                "echo" | "audit" | "burst" | "renew" | "wait" => (55, 2),
-                "skew" | "event" | "propose" | "bridge" | "switch" | "vote" => (50, 1),
+                "serve" | "offer" | "change" => (80, 2),
+                "echo" | "audit" | "accept" | "renew" | "wait" => (55, 2),
+                "skew" | "event" | "propose" | "bridge" | "switch" | "complain" | "burst" => (50, 1),
                 _ => (30, 1),
             };
             bag.extend(std::iter::repeat_n(kind, if random.u8(..scale) < percent { weight } else { 0 }));

@@ -28,7 +28,7 @@ const TICK_MS: u64 = 250;
 /// The interval at which clouds relay and ask for what they lack.
 pub const REPAIR_MS: u64 = 1_000;
 /// How long anything may take that two correct clouds have to do.
-pub const BOUND_MS: u64 = 90_000;
+pub const BOUND_MS: u64 = 75_000;
 /// Rounds of messages after which clouds that still have news for each other never fall silent.
 const MAX_ROUNDS: usize = 2_000;
 const MAX_HABITS: usize = 3;
@@ -187,9 +187,7 @@ impl World {
             Step::Propose(at, subject) => {
                 let about = if subject == Subject::Liar { &self.third } else { self.clouds[1 - at as usize].id() };
                 let wish = self.wish(at as usize, &about.clone())?;
-                let cloud = &mut self.clouds[at as usize];
-                cloud.propose(&wish)?;
-                cloud.answer(wish)?;
+                self.clouds[at as usize].propose(&wish)?;
             }
             Step::Send(_) if self.is_cut => {}
             Step::Send(from) => {
@@ -202,7 +200,6 @@ impl World {
             Step::Skew(at, clock) => {
                 self.clouds.iter_mut().for_each(|cloud| cloud.wall_ahead = 0);
                 self.clouds[at as usize].wall_ahead = [-600_000, 600_000, 240_000][clock as usize];
-                self.clouds.iter_mut().filter(|_| clock != Clock::Near).for_each(Cloud::allow_for_skew);
             }
             Step::Day => {
                 self.settle()?;
@@ -282,6 +279,9 @@ impl World {
         }
         if let Some(statement) = face.testimony.clone().filter(|_| was_asked) {
             cloud.take_testimony(from, statement)?;
+        }
+        if let Some(message) = &face.orders.message {
+            cloud.take_message(from, message)?;
         }
         if act == Act::Supply {
             let missing = cloud.state.missing_bodies(usize::MAX);
@@ -405,7 +405,8 @@ impl World {
         self.renew(at as usize)?;
         self.lie(Act::Close(claim), To::Both, How::Whole)?;
         self.lie(Act::Audit(Claim::True, Whose::Both), To::Both, How::Whole)?;
-        self.exchange(true)
+        self.exchange(true)?;
+        self.lie(Act::Accept(Whose::Own), To::Both, How::Whole)
     }
 
     /// Starts a correct cloud again without its state, in its next epoch.
@@ -443,8 +444,8 @@ impl World {
         self.is_cut = false;
         self.habits.clear();
         let is_allowed = |world: &Self| Ok(world.objection()?.is_none());
-        if !self.run(BOUND_MS / 9, is_allowed)? {
-            // The operator corrects the clocks, and waits until no block is dated ahead.
+        if !self.run(10 * REPAIR_MS, is_allowed)? {
+            // The operator corrects the clocks, and waits until they reach the register's time.
             self.clouds.iter_mut().for_each(|cloud| cloud.wall_ahead = 0);
             self.pass(600_000);
         }
@@ -500,7 +501,6 @@ impl World {
     /// Stops a cloud, whatever it is doing. The clock of its Raft log stands still meanwhile.
     fn stop_for_a_day(&mut self, at: usize) -> Result<(), Fault> {
         let since = self.now;
-        self.memory.stopped_at = Some(since);
         self.stopped = Some(at);
         self.wait(REPAIR_MS)?;
         self.pass_a_day()?;
@@ -571,8 +571,6 @@ impl World {
         {
             self.outage.iter_mut().for_each(|it| it[at] = (self.now + pause, DAY_MS.min(2 * pause)));
             cloud.propose(&wish)?;
-        } else {
-            cloud.answer(wish)?;
         }
         Ok(())
     }

@@ -14,14 +14,7 @@ fn broken(line: &str) -> Option<Invariant> {
 #[test]
 fn what_breaks_rules_11_does_not_break_the_newest_rules() {
     let traces = [
-        (Invariant::Sealed, "change-a-alone,renew-approved-adopting-a,block-next-head-plain-a,bridge-b"),
-        (Invariant::Progress, "propose-a-peer,audit-true-both-a,audit-huge-both-both,echo-all-both-both"),
-        (Invariant::Progress, "renew-next-both-forked,block-next-head-plain-both"),
-        (Invariant::Progress, "renew-approved-b,block-next-head-plain-both"),
-        (Invariant::Progress, "signers-all-both-forked,block-next-head-plain-both"),
-        (Invariant::Successor, "burst-range-a"),
         (Invariant::Certificates, "event-b-contested,serve-b,audit-huge-both-b"),
-        (Invariant::Proposals, "propose-a-peer,day,serve-both"),
         (Invariant::Quarantine, "event-b-contested,burst-twins-both"),
     ];
     for (invariant, steps) in traces {
@@ -69,7 +62,7 @@ fn a_block_that_one_cloud_was_misled_into_sealing_is_excused_only_before_the_swi
 
 #[test]
 fn a_misled_cloud_that_refuses_every_block_goes_on_after_the_replacement_and_its_own_renewal() {
-    let steps = "block-range-head-plain-b,burst-range-a,change-a-alone,renew-next-adopting-a,bridge-b";
+    let steps = "block-range-head-plain-b,block-range-head-plain-a,change-a-alone,renew-next-adopting-a,bridge-b";
     for rules in ["10-13", "11-13"] {
         let line = format!("--rules {rules} --liar azure --weights 2/1/1 --replay {steps}");
 
@@ -126,15 +119,13 @@ fn what_breaks_rules_12_does_not_break_the_newest_rules() {
 #[test]
 fn a_successor_that_repeats_its_predecessors_vote_is_still_convicted_of_a_double_vote() {
     assert_eq!(broken("--liar gcp --replay event-a-contested,replace-a-lies,bridge-both,dissent-twice-both"), None);
-    assert_eq!(broken("--liar gcp --weights 2/1/1 --replay replace-b-lies,serve-a,burst-pairs-a,serve-b"), None);
+    assert_eq!(broken("--liar gcp --weights 2/1/1 --replay replace-b-lies,serve-a,burst-twins-a,serve-b"), None);
 }
 
 #[test]
-fn a_known_fault_is_reported_only_on_request() {
-    let line = "--liar gcp --replay propose-a-peer,stop-a,echo-proposals-both-both,block-next-head-old-both,serve-both";
-
-    assert_eq!(broken(&format!("{line} --strict")), Some(Invariant::Proposals));
-    assert_eq!(broken(line), None);
+fn a_leader_gets_no_old_proposal_executed_after_a_stop() {
+    let steps = "propose-a-peer,stop-a,echo-proposals-both-both,offer-head-old-both,serve-both";
+    assert_eq!(broken(&format!("--liar aws --strict --replay {steps}")), None);
 }
 
 #[test]

@@ -194,6 +194,7 @@ fn epochs(lie: &Lie) -> [EpochId; 2] {
         Lie::DoubleVote(a, b) | Lie::ForkAtIndex(a, b) => [a, b].map(|it| it.note.body.origin.epoch),
         Lie::ForkAtSize(a, b) | Lie::DivergingNotes(a, b) => [a, b].map(|it| it.body.origin.epoch),
         Lie::DoubleLeaseVote(a, b) => [a, b].map(|it| it.vote.epoch),
+        Lie::DoubleBlock(a, b) => [a, b].map(|it| it.epoch),
     }
 }
 

@@ -96,7 +96,7 @@ fn proofs(from: &Cloud, to: &Cloud) -> Vec<Command> {
     let accuse = |proof| Command::Evidence(evidence::Command::Accuse(Box::new(proof)));
     let mut commands: Vec<Command> = proofs.into_iter().map(accuse).collect();
     commands.extend(from.state.stray_notes().into_iter().map(ingest));
-    let wanted = to.state.testimony_to_fetch(&to.rows).expect("records are whole");
+    let wanted = to.state.wanted_testimony(MANY);
     let statements = from.state.testimony(&from.rows, &wanted).expect("records are whole");
     let testify = |statement| Command::Evidence(evidence::Command::Testify(Box::new(statement)));
     commands.extend(statements.into_iter().map(testify));

@@ -17,8 +17,7 @@ const MAX_FOUND_CHARS: usize = 160;
 /// What our own commands exit with if something does not hold.
 const BROKEN: i32 = 1;
 /// The bugs that only the campaign of `--liar mutate` can reach.
-const OF_PEERS: [&str; 5] =
-    ["CopiesRecurse", "LongNotesAdmitted", "MissingListShared", "TailDropped", "WriterBelieved"];
+const OF_PEERS: [&str; 4] = ["CopiesRecurse", "LongNotesAdmitted", "MissingListShared", "TailDropped"];
 /// Its seeds are short, so it runs this many for each seed of the usual campaign.
 const PEER_SEEDS_PER_SEED: u64 = 10;
 

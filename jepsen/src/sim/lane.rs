@@ -6,6 +6,7 @@ use serde::de::DeserializeOwned;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tercet_core::codec;
+use tercet_core::ordering::{Signed, Statement};
 use tercetd::federation::frames::{Answer, Extension, Question, Reply, Request};
 use tercetd::peer::{Method, Service, unframe};
 
@@ -127,13 +128,23 @@ fn question(question: &Question) -> String {
 
 fn reply(message: &Reply) -> String {
     match message {
-        Reply::Welcome { notes, openings, evidence } => {
+        Reply::Welcome { notes, openings, evidence, .. } => {
             format!("Welcome, {} notes, {} openings, {} evidence", notes.len(), openings.len(), evidence.len())
         }
         Reply::Redirect { leader } => {
             format!("Redirect to {}", leader.as_ref().map_or("nobody".to_owned(), ToString::to_string))
         }
         Reply::News { openings, evidence } => format!("News, {} openings, {} evidence", openings.len(), evidence.len()),
+        Reply::Register(message) => {
+            let statement = |signed: &Signed| match signed.statement {
+                Statement::Enter { term, .. } => format!("{} enters {}", signed.signers.cloud, term.number),
+                Statement::Complain(term) => format!("{} complains of {}", signed.signers.cloud, term.number),
+                Statement::Offer(block) => format!("{} offers {}", signed.signers.cloud, short(&block.hash)),
+                Statement::Accept(block) => format!("{} accepts {}", signed.signers.cloud, short(&block.hash)),
+            };
+            let statements = Vec::from_iter(message.report.statements.iter().map(statement));
+            format!("Register, {} waiting: {}", message.waiting.len(), statements.join(", "))
+        }
         Reply::Chunk { serial, chunk } => format!(
             "Chunk {} epoch {} {}..{} note {} serial {serial}, {} bodies",
             chunk.cloud,

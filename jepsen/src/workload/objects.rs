@@ -26,8 +26,8 @@ use tercet_core::signature::SigningKey;
 use tercet_core::tenants::TenantSignature;
 use tokio::time::Instant;
 
-/// Two correct clouds "execute a change within 90 s, whatever the third sends" (guarantees.md, "Configuration").
-const PROGRESS: std::time::Duration = std::time::Duration::from_secs(90);
+/// Two correct clouds "execute a change within 75 s, whatever the third sends" (guarantees.md, "Configuration").
+const PROGRESS: std::time::Duration = std::time::Duration::from_secs(75);
 const NAME: &str = "objects";
 /// How many objects all change.
 const OBJECTS: usize = 3;

@@ -2,7 +2,6 @@
 //! the lock is released, so anyone who learns of an entry can read its effects.
 
 use super::Agreed;
-use super::FactBatch;
 use super::flush::FlushControl;
 use super::log_store::{IN_PLACE_BYTES, off_worker};
 use super::machine::{Machine, Overlay, Stored};
@@ -10,6 +9,7 @@ use super::proposed::Proposed;
 use super::sessions::Sessions;
 use super::snapshot::{self, Builder, Snapshot, SnapshotData};
 use super::types::{Applied, LogId, Proposal, SnapshotMeta, StoredMembership, TypeConfig};
+use super::{FactBatch, Steps};
 use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, Membership};
@@ -25,7 +25,6 @@ use tercet_core::ids::CloudId;
 use tercet_core::records::{Fatal, Records, Row};
 use tercet_core::register::{self, RULES};
 use tercet_core::state::State;
-use tercet_core::time::Millis;
 use tercetd_host::mutex::lock;
 use tercetd_storage::Engine;
 use tercetd_storage::wal::Log;
@@ -84,9 +83,7 @@ pub struct Store {
     /// The Raft log position and membership of the state in the storage engine.
     stored: Mutex<Stored>,
     pub applied: watch::Sender<u64>,
-    /// When the Raft leader should next propose a `Go` command, which lets the register write a due block or cast a
-    /// delayed vote.
-    pub register_due: watch::Sender<Option<Millis>>,
+    pub register_steps: watch::Sender<Steps>,
     pub agreed: watch::Sender<Agreed>,
     /// Whether the applied state has the rules of this program.
     pub started: watch::Sender<bool>,
@@ -129,7 +126,7 @@ impl Store {
         };
         let machine = load(&genesis, &cloud, &region, &engine, &stored)?;
         let (applied, next) = (machine.applied_index(), machine.next_index());
-        let (due, agreed) = (machine.state.register().due(), Agreed::of(&machine.state));
+        let (steps, agreed) = (Steps::of(&machine.state), Agreed::of(&machine.state));
         let started = machine.has_started()?;
         Ok(Self {
             genesis,
@@ -142,7 +139,7 @@ impl Store {
             machine: RwLock::new(machine),
             stored: Mutex::new(stored),
             applied: watch::Sender::new(applied),
-            register_due: watch::Sender::new(due),
+            register_steps: watch::Sender::new(steps),
             agreed: watch::Sender::new(agreed),
             started: watch::Sender::new(started),
             facts: broadcast::Sender::new(FACT_QUEUE_BATCHES),
@@ -215,12 +212,12 @@ impl Store {
         let mut loaded = load(&self.genesis, &self.cloud, &region, &self.engine, &stored)?;
         loaded.state.set_limits(self.read().state.limits());
         let (applied, next) = (loaded.applied_index(), loaded.next_index());
-        let (due, agreed) = (loaded.state.register().due(), Agreed::of(&loaded.state));
+        let (steps, agreed) = (Steps::of(&loaded.state), Agreed::of(&loaded.state));
         let started = loaded.has_started()?;
         *self.write() = loaded;
         self.started.send_replace(started);
         self.checkpoint_parts.forget();
-        self.tell(due, agreed);
+        self.tell(steps, agreed);
         self.set_stored(stored);
         // Empty the buffer of recent facts: this node never saw the facts of the entries that the Raft snapshot
         // skipped.
@@ -233,9 +230,9 @@ impl Store {
         Ok(())
     }
 
-    fn tell(&self, due: Option<Millis>, agreed: Agreed) {
+    fn tell(&self, steps: Steps, agreed: Agreed) {
         self.agreed.send_if_modified(|known| std::mem::replace(known, agreed) != agreed);
-        self.register_due.send_if_modified(|known| std::mem::replace(known, due) != due);
+        self.register_steps.send_if_modified(|known| std::mem::replace(known, steps) != steps);
     }
 
     fn publish(&self, applied: u64, batches: Vec<Arc<FactBatch>>) {
@@ -296,13 +293,13 @@ impl Store {
         let applied = machine.applied_index();
         let since = *machine.dirty_since.get_or_insert_with(Instant::now);
         let bytes = machine.overlay.active_bytes();
-        let (due, agreed) = (machine.state.register().due(), Agreed::of(&machine.state));
+        let (steps, agreed) = (Steps::of(&machine.state), Agreed::of(&machine.state));
         let starts = !*self.started.borrow() && machine.has_started().inspect_err(|broken| self.fail(broken))?;
         drop(machine);
         if starts {
             self.started.send_replace(true);
         }
-        self.tell(due, agreed);
+        self.tell(steps, agreed);
         self.flush.changed(since, bytes);
         self.publish(applied, batches);
         if decoded.iter().any(|(_, payload)| payload.concerns_members()) {

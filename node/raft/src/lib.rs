@@ -191,6 +191,20 @@ impl Agreed {
     }
 }
 
+/// The progress of the protocol that orders the register. It does not change with ordinary events either.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Steps {
+    pub taken: u64,
+    /// When the Raft leader should propose the next `Go` command, if ever.
+    pub due: Option<Millis>,
+}
+
+impl Steps {
+    fn of(state: &State) -> Self {
+        Self { taken: state.register().steps(), due: state.register().due() }
+    }
+}
+
 /// Timeout for the final flush of the applied state to disk at shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -495,10 +509,8 @@ impl Replica {
         self.inner.shared.store.applied.subscribe()
     }
 
-    /// Watches when the Raft leader should next propose a `Go` command, which lets the register write a due block or
-    /// cast a delayed vote. The value is `None` while nothing is scheduled.
-    pub fn register_due(&self) -> watch::Receiver<Option<Millis>> {
-        self.inner.shared.store.register_due.subscribe()
+    pub fn register_steps(&self) -> watch::Receiver<Steps> {
+        self.inner.shared.store.register_steps.subscribe()
     }
 
     pub fn agreed(&self) -> watch::Receiver<Agreed> {

@@ -167,47 +167,26 @@ planted! {
     AnchorSignedTwice, Core, "state-machine/src/audit/anchors/attempt.rs", "a second signed transaction replaces the one that was broadcast";
 
     // ---- Bugs planted for mutation testing in the register ----
-    MotionOfOneCloud, Core, "state-machine/kernel/src/register/motion.rs", "what one cloud alone wants comes into force";
+    MotionOfOneCloud, Core, "state-machine/kernel/src/register/driver/votes.rs", "what one cloud alone wants comes into force";
     MotionsNeverEnd, Core, "state-machine/kernel/src/register/motion.rs", "what a cloud wanted long ago counts towards a quorum today";
     LastWriterWins, Core, "state-machine/kernel/src/register/execute.rs", "a change is made although its object has another version by now";
     StaleValueRead, Simulation, "node/federation/src/domains/values.rs", "a node answers a read of values without a read barrier, even after a renewal";
     RightsNotChecked, Core, "state-machine/kernel/src/register/rights.rs", "an account changes what its rights do not cover";
-    PassedOverCounts, Model, "state-machine/kernel/src/register/order.rs", "a link is in force through clouds that passed it over";
-    LatestVoteAlone, Core, "state-machine/kernel/src/register/order.rs", "only a cloud's latest vote says what it passed over";
-    HiddenRenewalCounts, Model, "state-machine/kernel/src/register/index.rs", "a cloud's audits count for blocks although it knows a renewal that the observer does not";
-    PredecessorBlocksSuccessor, Model, "state-machine/kernel/src/register/successor.rs", "a successor does not vote on a block number that its predecessor voted on ahead of time";
     UnreadableVotesIgnored, Model, "state-machine/kernel/src/finality/evidence/unreadable.rs", "a cloud never learns of the votes in a renewed cloud's log that only the third cloud can mirror";
-    ProposalMustBeFinal, Core, "state-machine/kernel/src/register/motion.rs", "a cloud votes for a block only if its proposals are FINAL here";
-    LeaderSpendsLastNumber, Model, "state-machine/kernel/src/register/turn.rs", "a leader spends its last number on a block that its follower may refuse";
-    ReservedNumberWasted, Model, "state-machine/kernel/src/register/leader.rs", "a light cloud votes on a leader's last number for a block that gets no quorum by that";
-    FutureDateAnswered, Model, "state-machine/kernel/src/register/motion.rs", "a cloud agrees to a proposal under a date far in the future";
     EarlierCheckpointsEvict, Core, "state-machine/kernel/src/finality/mirrors/kept.rs", "earlier checkpoints that arrive late push out the one that a certificate rests on";
-    AgreedChangeRefused, Model, "state-machine/src/state.rs", "a cloud refuses a change of an unknown key although a block in force lists it";
     ExecutedProposalPending, Core, "state-machine/kernel/src/register/motion.rs", "a proposal that was executed on a liar's vote never becomes FINAL";
     PastBlocksRelaying, Model, "state-machine/kernel/src/finality/mirrors/admit.rs", "a renewed cloud's log is not relayed while leaves of its earlier epoch are missing";
     ReserveChargedForOtherContents, Model, "state-machine/kernel/src/finality/mirrors/missing.rs", "a liar's votes for invented contents fill a correct cloud's reserve of missing bodies";
-    NoNumberAfterFork, Model, "state-machine/kernel/src/register/leader.rs", "a leader that has used its numbers on the losing block of a fork has none for the winner";
-    FollowerNamesResults, Model, "state-machine/kernel/src/register/turn.rs", "a cloud that follows a leader names results that the leader may lack";
-    EmptyBlockNamesSealed, Model, "state-machine/kernel/src/register/turn.rs", "a block that is to seal the register names a sealed height that the others lack";
-    FallbackNamesExactTime, Model, "state-machine/kernel/src/register/turn.rs", "after two renewals, a leader spends its last number on a block that is ahead of its follower's clock";
-    RegisterBodiesShareReserve, Model, "state-machine/src/state.rs", "the bodies of blocks wait for room in the list of missing bodies";
     RivalsCrowdOutBlock, Model, "state-machine/kernel/src/finality/events/apply.rs", "a liar's blocks of one number leave no room for a correct cloud's";
-    AdoptionAlwaysCounts, Model, "state-machine/kernel/src/register/index.rs", "a cloud locks on a vote that only a renewal has adopted, and that the third cloud never holds";
     CertificateStopsAtLevel, Model, "state-machine/kernel/src/finality/certificate/issue.rs", "a convicted cloud's later checkpoint turns the SEALED certificate of a FINAL event into a FINAL one";
-    PredecessorHoldsChanges, Model, "state-machine/kernel/src/register/leader.rs", "a leader keeps listing a proposal for a successor because its predecessor voted for it, which blocks all other changes";
     LostRivalEpochAwaited, Model, "state-machine/kernel/src/finality/epochs/recovery.rs", "a successor waits for ever for a rival epoch that only a peer's lost state knew";
-    ParentBeyondWindow, Model, "state-machine/kernel/src/register/index.rs", "a cloud never learns the quorum of a block from rules 10 that lies beyond its window, and on which a peer is locked";
     UnauditedCheckpointDropped, Model, "state-machine/kernel/src/finality/mirrors/tail.rs", "a fork cannot be proven in the log of a successor that is not audited";
     ClaimDisplacesProof, Model, "state-machine/kernel/src/finality/mirrors/kept.rs", "a checkpoint with false audits displaces an earlier one with true audits";
-    OldProposalExecuted, Model, "state-machine/kernel/src/register/proposal_age.rs", "a proposal is executed however old it is";
+    OldProposalExecuted, Core, "state-machine/kernel/src/register/proposal_age.rs", "a proposal is executed however old it is";
     QuarantineRevived, Simulation, "state-machine/kernel/src/finality/events/quarantine.rs", "a conviction quarantines an event, and the successor then confirms it";
     VoteNotRepeated, Core, "state-machine/kernel/src/finality/events/repeats.rs", "a renewed cloud does not repeat a vote, so its event gets no certificate";
     RepeatsListAgain, Core, "state-machine/src/audit/derive.rs", "two repeated votes and a late one list an event in the audit log again";
     SnapshotOfRolledBackCut, Core, "state-machine/src/audit/snapshot.rs", "a snapshot comes into force although its cut was rolled back";
-    GoesOnFromFinalAlone, Model, "state-machine/kernel/src/register/order.rs", "new links go on from the highest FINAL one rather than from the highest with two votes";
-    GoesOnFromAny, Core, "state-machine/kernel/src/register/order.rs", "a cloud votes for a link that goes on from any one with two votes";
-    WriterBelieved, Simulation, "state-machine/kernel/src/register/turn.rs", "a cloud stops writing blocks after four whose envelopes name it as their writer";
-    NumbersNotAscending, Core, "state-machine/kernel/src/register/order.rs", "a cloud votes for a lower number after a higher one";
     // ---- Bugs planted for mutation testing in the audit log ----
     SecondVoteListed, Core, "state-machine/src/audit/derive.rs", "a cloud's second vote on an event counts towards listing it";
     CutsNeverRest, Core, "state-machine/src/audit/derive.rs", "the events that carry a cut are reason enough for the next one";
@@ -308,7 +287,6 @@ planted! {
     DiscardedVotesRestored, Core, "state-machine/kernel/src/finality/epochs/restore.rs", "a backup is restored although a later renewal discarded some of its votes";
     RestoreKeepsRoleVotes, Core, "state-machine/kernel/src/domains/leases/apply.rs", "a restored cloud keeps its votes on roles, so a superseded holder can renew";
     QueueRestoreDecidesAgain, Core, "state-machine/src/queues/store.rs", "a restored home delivers a message whose timeout it had reported after the backup";
-    LinkWrittenWithoutHistory, Core, "state-machine/kernel/src/register/turn.rs", "a renewed cloud writes links before it has the other clouds' closed logs back";
     RestartedPeerVouches, Node, "node/federation/src/peers/recovery/restart.rs", "a restarted cloud signs on the word of one peer that has restarted too";
     // ---- Bugs planted for mutation testing in the protocol of terms and leaders ----
     OrderingUnheldCounts, Core, "state-machine/kernel/src/ordering/orderer.rs", "a certified block counts before the cloud holds it";
@@ -333,6 +311,7 @@ planted! {
     OrderingRecoversFromOnePeer, Core, "state-machine/kernel/src/ordering/orderer.rs", "a cloud that lost its state takes its lock from one peer";
     OrderingLegacyLockForgotten, Core, "state-machine/kernel/src/ordering/orderer.rs", "a cloud begins the terms without its lock on a legacy block";
     OrderingLegacyBlockBelieved, Core, "state-machine/kernel/src/ordering/orderer.rs", "a legacy block counts as certified on a peer's word";
+    OrderingRetiredKeysCount, Core, "state-machine/kernel/src/register/driver/reports.rs", "node keys that a cloud has retired still offer and accept blocks";
     // ---- Bugs planted for mutation testing in changes of a cloud's members ----
     RaftIdByPosition, Simulation, "node/raft/src/group.rs", "a node's Raft id is its place among the current members, so a removal renumbers the others";
     VotersNotReconciled, Simulation, "node/federation/src/members/change.rs", "the Raft voters do not follow a committed signer set";

@@ -2,6 +2,8 @@
 //! under signed notes, bodies, evidence). A twin is a second copy of a cloud with the same keys, used to simulate
 //! equivocation.
 
+pub mod ordering;
+mod register;
 mod replacement;
 
 use std::collections::BTreeMap;
@@ -16,11 +18,12 @@ use tercet_core::genesis::{Genesis, Voter};
 use tercet_core::ids::{CloudId, EpochId, EventKey, FedId, NodeId, Tag, TenantId};
 use tercet_core::mirrors::{self, ChunkOutcome};
 use tercet_core::records::MemoryRecords;
-use tercet_core::register::{self, RULES};
+use tercet_core::register::Command::Learn;
+use tercet_core::register::RULES;
 use tercet_core::rejection::Rejection;
 use tercet_core::roots::Roots;
 use tercet_core::signature::{Signature, SigningKey};
-use tercet_core::state::{Applied, State};
+use tercet_core::state::{Applied, MAX_TESTIMONY, State};
 use tercet_core::tenants::{self, Confirm, Tenant, TenantSignature};
 use tercet_core::time::{Millis, WallMillis};
 use tercet_core::transparency::{Leaf, SignedNote, Verdict};
@@ -196,7 +199,7 @@ impl Clouds {
 
     fn start_rules(&mut self, label: &str) {
         if self.rules > FIRST_RULES {
-            self.must(label, Command::Register(register::Command::Learn { rules: self.rules }));
+            self.must(label, Command::Register(Learn { rules: self.rules }));
         }
     }
 
@@ -416,7 +419,7 @@ impl Clouds {
 
     /// Sends bodies that the receiver misses, and evidence that it does not have.
     pub fn send_rest(&mut self, via: &str, to: &str) -> bool {
-        let wanted = |clouds: &Self| clouds.clouds[to].1.bodies_to_fetch(&clouds.clouds[to].0.records).unwrap();
+        let wanted = |clouds: &Self| clouds.clouds[to].1.missing_bodies(usize::MAX);
         let (missing, size) = (wanted(self), self.clouds[to].1.own_size());
         let (from, state) = &self.clouds[via];
         let sent = Vec::from_iter(missing.iter().copied().filter(|tag| Some(*tag) != self.withheld));
@@ -434,7 +437,7 @@ impl Clouds {
         news
     }
 
-    /// Everything that `from` has, for `to`: its own log, its mirrors, bodies, evidence.
+    /// Everything that `from` has, for `to`: its own log, its mirrors, bodies, evidence, and its message about the register.
     pub fn send(&mut self, from: &str, to: &str) -> bool {
         let mut news = false;
         for log in NAMES.map(id) {
@@ -460,7 +463,8 @@ impl Clouds {
             news |= self.clouds[to].1.stray_notes() != before;
         }
         news |= self.send_testimony(from, to);
-        self.send_rest(from, to) || news
+        news |= self.send_rest(from, to);
+        self.send_message(from, to) || news
     }
 
     /// Two clouds compare what a third one showed each of them, and prove a fork where they differ.
@@ -519,9 +523,7 @@ impl Clouds {
     }
 
     pub fn send_testimony(&mut self, from: &str, to: &str) -> bool {
-        let knows = |(cloud, state): &(Cloud, State)| {
-            (state.evidence_ids().len(), state.testimony_to_fetch(&cloud.records).unwrap())
-        };
+        let knows = |(_, state): &(Cloud, State)| (state.evidence_ids().len(), state.wanted_testimony(MAX_TESTIMONY));
         let (sender, state) = &self.clouds[from];
         let statements = state.testimony(&sender.records, &knows(&self.clouds[to]).1).unwrap();
         let mut news = false;

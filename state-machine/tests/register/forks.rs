@@ -33,7 +33,7 @@ fn is_tip_on_other_branch(register: &Register) -> bool {
     let event = state.event(&cloud.records, &TenantId::new(register::LINKS).unwrap(), &register::link::key(2));
     let other = Place { number: 2, link: event.unwrap().unwrap().bodies[0].content.hash() };
     let executed = register.clouds.clouds["aws"].1.register().head().place;
-    executed.number == 2 && register::order::goes_before(other, executed)
+    executed.number == 2 && other.link < executed.link
 }
 
 #[test]

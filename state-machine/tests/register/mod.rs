@@ -16,9 +16,9 @@ mod isolation;
 mod limits;
 mod measured;
 mod motions;
+mod ordering;
 mod pages;
 mod pricing;
-mod progress;
 mod queues;
 mod repeats;
 mod replacement;
@@ -170,7 +170,7 @@ impl Register {
         self.clouds.must(at, Command::Register(register::Command::Go { at: at_wall }));
     }
 
-    /// Until all three have sealed every change. After a collision, that takes one more block.
+    /// Until all three have sealed every change.
     fn seal(&mut self) {
         for _ in 0..40 {
             self.settle(&NAMES);
@@ -339,14 +339,14 @@ fn two_clouds_go_on_and_the_third_catches_up_and_so_does_a_renewed_one() {
     assert_eq!(register.progress("gcp", &changes[4]), None);
     register.settle(&NAMES);
     assert!(changes.iter().all(|change| register.refusal("gcp", change).is_none()));
-    let results = register.clouds.clouds["aws"].1.register().head().results;
+    let objects = table(&register, "aws");
     register.clouds.lose("gcp");
     register.clouds.reopen("gcp");
     for label in ["aws", "azure"] {
         register.clouds.introduce_all(label);
     }
     register.clouds.exchange(&NAMES);
-    assert_eq!(register.clouds.clouds["gcp"].1.register().head().results, results);
+    assert_eq!(table(&register, "gcp"), objects);
     let after = register.put("gcp", "ann", "account", "a9", json!({}));
     register.settle(&NAMES);
     assert_eq!(register.refusal("aws", &after), None);
@@ -405,15 +405,16 @@ fn two_clouds_that_lost_their_state_go_on_from_what_the_third_has_of_each_renewa
         register.clouds.exchange(&NAMES);
     };
     for at in 0..3 {
-        // The numbers of links begin higher after each renewal.
         renew(&mut register, &["gcp"]);
         for more in 0..3 {
             register.put("aws", "ann", "account", &format!("a{at}-{more}"), json!({}));
             register.settle(&NAMES);
         }
     }
-    let height = register.clouds.clouds["azure"].1.register().head().results.height;
+    let objects = table(&register, "azure");
     renew(&mut register, &["gcp", "aws"]);
+    assert!(NAMES.iter().all(|label| table(&register, label) == objects));
+    let height = register.clouds.clouds["azure"].1.register().head().results.height;
     let change = register.put("aws", "ann", "account", "late", json!({}));
     register.settle(&NAMES);
     for label in NAMES {
@@ -424,8 +425,8 @@ fn two_clouds_that_lost_their_state_go_on_from_what_the_third_has_of_each_renewa
 }
 
 #[test]
-fn blocks_that_lost_a_conflict_do_not_count_as_quarantined_events_of_users() {
-    let mut register = Register::default();
+fn legacy_blocks_that_lost_a_conflict_do_not_count_as_quarantined_events_of_users() {
+    let mut register = Register::under_rules(12);
     register.settle(&NAMES);
     for label in NAMES {
         register.put(label, "ann", "account", &format!("at-{label}"), json!({}));
@@ -441,36 +442,25 @@ fn blocks_that_lost_a_conflict_do_not_count_as_quarantined_events_of_users() {
 }
 
 #[test]
-fn what_a_cloud_wrote_alone_for_long_goes_on_with_the_next_one_that_comes_back() {
+fn what_a_cloud_offered_alone_for_long_goes_on_with_the_next_one_that_comes_back() {
     let mut register = Register::default();
-    // This block names the sealed height from which ann counts.
-    register.put("aws", "ann", "account", "dan", json!({}));
-    register.settle(&NAMES);
-
     let change = register.put("aws", "ann", "account", "eve", json!({}));
-    // It writes links that nobody answers, and each passes the one before over.
     (0..40).for_each(|_| register.pass("aws", 600));
     register.settle(&["aws", "azure"]);
     assert_eq!(register.refusal("azure", &change), None);
     register.settle(&NAMES);
     assert_eq!(table(&register, "gcp"), table(&register, "aws"));
-    // Links that were passed over stay PENDING, and nobody is told of them.
     register.clouds.exchange(&NAMES);
     assert!(NAMES.iter().all(|label| register.clouds.clouds[*label].1.counts().pending == 0));
 }
 
-/// An urgent attempt names only its parent's sealed height (docs/internals/ordering.md, "A writer's claims").
 #[test]
-fn an_administrators_first_change_that_has_waited_long_is_refused_and_succeeds_when_it_is_repeated() {
+fn an_administrators_first_change_succeeds_although_it_has_waited_through_a_change_of_term() {
     let mut register = Register::default();
-    let first = register.put("aws", "ann", "account", "eve", json!({}));
-    (0..40).for_each(|_| register.pass("aws", 600));
-    register.settle(&["aws", "azure"]);
-    assert_eq!(register.refusal("azure", &first).map(|why| why.code()), Some(Code::Forbidden));
-
-    let again = register.put("aws", "ann", "account", "eve", json!({}));
-    register.settle(&["aws", "azure"]);
-    assert_eq!(register.refusal("azure", &again), None);
+    let first = register.put("azure", "ann", "account", "eve", json!({}));
+    (0..40).for_each(|_| register.pass("azure", 600));
+    register.settle(&["azure", "gcp"]);
+    assert_eq!(register.refusal("azure", &first), None);
 }
 
 #[test]

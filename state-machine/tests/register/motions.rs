@@ -40,35 +40,6 @@ fn it_takes_two_clouds_that_want_the_same_at_the_same_time() {
 }
 
 #[test]
-fn a_motion_that_was_under_way_for_long_is_answered_once_by_each_cloud_and_carries_nothing() {
-    let mut register = Register::default();
-    let (id, spec) = (ObjectId::new("outage", "azure"), Some(down().to_string().into_bytes()));
-    let wish = DesiredState { id, replaces: None, spec, why: String::new(), fresh_ms: 5_000 };
-    let unanswered = |register: &Register| {
-        ["aws", "gcp"].map(|at| {
-            let (cloud, state) = &register.clouds.clouds[at];
-            wish.unanswered(state, &cloud.records, state.now()).unwrap()
-        })
-    };
-    let (then, at) = (WallMillis(1_000_000), WallMillis(4_600_000));
-    register.clouds.must("aws", Command::Register(register::Command::Move { at: then, wishes: vec![wish.clone()] }));
-    register.pass("gcp", at.0 - then.0);
-    register.settle(&NAMES);
-    assert_eq!(unanswered(&register), [None, Some(then)]);
-
-    // aws has forgotten its own proposal by now, so it answers the answer. That ends the exchange.
-    for (cloud, left) in [("gcp", [Some(then), None]), ("aws", [None, None])] {
-        let wishes = vec![(then, wish.clone())];
-        register.clouds.must(cloud, Command::Register(register::Command::Answer { at, wishes }));
-        register.settle(&NAMES);
-        assert_eq!(unanswered(&register), left, "after the answer of {cloud}");
-    }
-
-    register.want(&["aws"], "outage", "azure", &down());
-    assert_eq!(register.object("gcp", "outage", "azure"), None);
-}
-
-#[test]
 fn a_renewed_cloud_executes_the_motions_that_it_had_voted_for() {
     let mut register = Register::default();
     register.want(&["aws", "gcp"], "outage", "azure", &down());

@@ -5,14 +5,14 @@ use tercet_core::rules::REISSUES_SINCE;
 use tercet_core::time::DAY_MS;
 
 #[test]
-fn clouds_that_have_only_their_own_votes_back_write_no_link() {
+fn clouds_that_have_only_their_own_votes_back_order_nothing() {
     let mut register = Register::default();
     for name in ["a0", "a1", "a2"] {
         register.put("azure", "ann", "account", name, json!({}));
         register.settle(&["azure", "gcp"]);
     }
     register.settle(&NAMES);
-    let results = register.clouds.clouds["aws"].1.register().head().results;
+    let objects = table(&register, "aws");
     let first_epochs = register.clouds.openings.clone();
     register.clouds.restore_all(&register.clouds.back_up("aws"));
 
@@ -29,13 +29,14 @@ fn clouds_that_have_only_their_own_votes_back_write_no_link() {
         clouds.send_rest("aws", label);
         let state = &clouds.clouds[label].1;
         assert!(state.may_vote() && state.register().waiting() > 0, "{label} has changes to order");
-        let size = state.own_size();
         (0..5).for_each(|_| register.pass(label, 20_000));
-        assert_eq!(register.clouds.clouds[label].1.own_size(), size, "{label} wrote a link");
+        register.clouds.work(label);
+        let statements = register.clouds.message(label).report.statements;
+        assert!(statements.iter().all(|it| it.statement.block().is_none()), "{label} offers or accepts a block");
     }
 
     register.settle(&NAMES);
-    assert!(NAMES.iter().all(|at| register.clouds.clouds[*at].1.register().head().results == results));
+    assert!(NAMES.iter().all(|at| table(&register, at) == objects));
     let change = register.put("gcp", "ann", "account", "a3", json!({}));
     register.settle(&["azure", "gcp"]);
     assert_eq!(register.refusal("azure", &change), None);

@@ -90,8 +90,8 @@ fn a_burst_throttles_only_that_value_and_never_a_forced_version_or_a_deletion() 
 #[test]
 fn a_renewed_cloud_abstains_until_it_has_executed_what_it_acknowledged() {
     let abstains = |register: &Register, at: &str| {
-        let (cloud, state) = &register.clouds.clouds[at];
-        state.register().may_have_forgotten(state, &cloud.records).unwrap()
+        let state = &register.clouds.clouds[at].1;
+        state.register().may_have_forgotten(state)
     };
     let mut register = Cluster::new().0;
     let change = register.change("ann", "aws", &value(SYNC, "a"));

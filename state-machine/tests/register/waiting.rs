@@ -39,6 +39,7 @@ fn what_waited_under_older_rules_expires_after_the_upgrade() {
     pass(&mut cluster, 2 * register::MAX_WAIT_MS);
     assert_eq!(waiting(&cluster), [1; 3]);
     cluster.upgrade();
+    cluster.0.clouds.exchange(&NAMES);
     assert_eq!(waiting(&cluster), [0; 3]);
 }
 

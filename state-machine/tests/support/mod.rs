@@ -7,6 +7,7 @@ use tercet_core::epochs::Opening;
 use tercet_core::genesis::{Genesis, Voter};
 use tercet_core::ids::{CloudId, EventKey, FedId, Hash, NodeId, TenantId};
 use tercet_core::leases::{self, Claim, Scope, SignedVote};
+use tercet_core::ordering;
 use tercet_core::records::Fatal;
 use tercet_core::signature::{PublicKey, Signature, SigningKey};
 use tercet_core::time::WallMillis;
@@ -77,6 +78,18 @@ impl Federation {
         let vote = leases::Vote { cloud, epoch, claim: claim.clone(), scope: scope.clone(), voted_at };
         let sign = |(node, _): &(NodeId, PublicKey)| (node.clone(), vote.sign(&fed, &key(node)));
         SignedVote { signatures: opening.keys.iter().take(opening.threshold as usize).map(sign).collect(), vote }
+    }
+
+    /// A cloud's statement about the register's blocks.
+    pub fn statement(&self, name: &str, statement: ordering::Statement) -> ordering::Signed {
+        let (fed, opening) = (self.fed(), self.opening(name));
+        let epoch = opening.id(&fed);
+        let message = statement.bytes(&fed, &opening.cloud, &epoch);
+
+        let sign = |(node, _): &(NodeId, PublicKey)| (node.clone(), seeded(&format!("{node} 0")).sign(&message));
+        let signatures = opening.keys.iter().take(opening.threshold as usize).map(sign).collect();
+        let cloud = self.genesis.position(&opening.cloud).expect("one of the three clouds");
+        ordering::Signed { statement, cloud, epoch, signers: opening.into(), signatures }
     }
 
     pub fn sign_by<'a>(&self, body: NoteBody, nodes: impl IntoIterator<Item = &'a NodeId>) -> SignedNote {

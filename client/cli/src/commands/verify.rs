@@ -24,6 +24,7 @@ use tercet_core::certificate::{TrustBundle, Verified};
 use tercet_core::confirmers::Export;
 use tercet_core::content::Content;
 use tercet_core::ids::{CloudId, FedId};
+use tercet_core::position;
 use tercet_core::register::{CHANGES, MOTIONS};
 use tercet_core::signature::PublicKey;
 use tercet_survey::hardware::is_readable;
@@ -45,7 +46,7 @@ const HEAD_BYTES: u64 = 64;
   tercet verify aws.backup --passphrase-file backup.passphrase
   tercet verify report.bin vcek.der chain.pem
 
-The file is recognised by its content: a certificate, confirmers' decisions, evidence, an audit bundle, a role's grant, a backup or a device's attestation.
+The file is recognised by its content: a certificate, confirmers' decisions, evidence, an audit bundle, a change's position, a role's grant, a backup or a device's attestation.
 A backup must be of the trust bundle's federation, if there is a trust bundle. An attestation needs none.
 A proof of a lie or of an omission verifies too, so a script should pass --expect.
 For more checks of an audit bundle, see `tercet audit verify`.
@@ -95,6 +96,8 @@ enum Kind {
     Invoice,
     /// a proof that another row is in the ledger
     LedgerRow,
+    /// a proof of a change's position in the register
+    Position,
     /// a role's grant
     Grant,
     /// a cloud's backup
@@ -183,6 +186,7 @@ pub fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
             command.admit_event(kind, Some(&verified.content))?;
             decided::show(globals, &verified, &trust)
         }
+        () if position::is_proof(&bytes) => check_position(globals, command, &bytes, &trust?),
         () if is_proof(&bytes) => proof(globals, command, &bytes, &trust?),
         () if role::verify::is_grant(&text) => check_grant(globals, command, &text, &trust?),
         () if is_readable(&bytes) => attestation(globals, command, &bytes),
@@ -193,6 +197,38 @@ pub fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
 fn check_grant(globals: &Globals, command: &Verify, text: &str, trust: &TrustBundle) -> Result<(), Failure> {
     command.admit(Kind::Grant)?;
     role::verify::check(globals, text, trust)
+}
+
+fn check_position(globals: &Globals, command: &Verify, bytes: &[u8], trust: &TrustBundle) -> Result<(), Failure> {
+    let verified = position::verify(bytes, trust).map_err(|why| Failure::new(REFUSED, format!("REFUSED: {why}")))?;
+    command.admit(Kind::Position)?;
+
+    let position::Verified { change: id, payload, height, index, time, sealed_by } = verified;
+    let change = serde_json::from_slice::<serde_json::Value>(&payload).unwrap_or_default();
+    let fed_id = trust.genesis.fed_id();
+    if globals.is_json() {
+        return output::json(&json!({
+            "kind": "position",
+            "id": id,
+            "height": height,
+            "index": index,
+            "time": time,
+            "sealedBy": sealed_by,
+            "change": change,
+            "trustVersion": trust.version,
+            "fedId": fed_id,
+        }));
+    }
+
+    output::print(&output::fields(&[
+        ("VERIFIED", format!("position of a change: block {height}, index {index}")),
+        ("change id", id.to_string()),
+        ("block time", output::moment(&json!(time.0))),
+        ("sealed by", Vec::from_iter(sealed_by.iter().map(CloudId::as_str)).join(", ")),
+        ("trust bundle", format!("version {}, federation {fed_id}", trust.version)),
+        ("not shown", "whether the change was carried out or refused at that position".to_owned()),
+    ]))?;
+    output::print(&format!("\n{change:#}"))
 }
 
 fn proof(globals: &Globals, command: &Verify, bytes: &[u8], trust: &TrustBundle) -> Result<(), Failure> {
@@ -233,7 +269,7 @@ fn unknown(bytes: &[u8]) -> &'static str {
             "this is a saved proof, which needs the bundle that you kept; run `tercet audit verify --since BUNDLE --proof FILE`"
         }
         () => {
-            "this is neither a certificate nor evidence, an audit bundle, a role's grant, a backup or a device's attestation"
+            "this is neither a certificate nor evidence, an audit bundle, a change's position, a role's grant, a backup or a device's attestation"
         }
     }
 }
@@ -315,6 +351,7 @@ fn show_evidence(
         "fork-at-size" => "it signed two different logs of one size",
         "diverging-notes" => "it signed two checkpoints, neither of which extends the other",
         "double-lease-vote" => "it signed two different votes for one token of a role",
+        "double-block" => "it signed two different blocks for one place in the register",
         _ => "it signed two different votes at one position in its log",
     };
     let cloud = &evidence.cloud;

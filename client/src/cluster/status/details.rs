@@ -7,6 +7,7 @@ use crate::connection::http::Failure;
 use serde::{Deserialize, Serialize};
 use tercet_api::program::Program;
 use tercet_api::reason::Reason;
+use tercet_api::status::RegisterStatus;
 use tercet_core::ids::{CloudId, NodeId};
 
 /// Complements a node's [`NodeLine`](super::NodeLine). Except for `fault`, it is that node's own claim.
@@ -29,6 +30,9 @@ pub struct NodeDetails {
     /// The clouds that the node reports as convicted.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub accuses: Vec<CloudId>,
+    /// How far the node's cloud has come in ordering changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub register: Option<RegisterStatus>,
     /// Why the connection to the node failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fault: Option<ConnectionFault>,
@@ -44,18 +48,19 @@ pub(super) struct Reported {
     reason: Option<Reason>,
     missed_renewal: Vec<NodeId>,
     clouds: Vec<CloudSeen>,
+    register: Option<RegisterStatus>,
 }
 
 impl NodeDetails {
     /// `members` are the nodes of the cloud whose node sent the status.
     pub(super) fn of_status(status: Reported, members: &[Node]) -> Self {
-        let Reported { version, known_rules, adopted_rules, reason, mut missed_renewal, clouds } = status;
+        let Reported { version, known_rules, adopted_rules, reason, mut missed_renewal, clouds, register } = status;
 
         // The names end up in commands, so a node must not be able to name one of another cloud.
         missed_renewal.retain(|name| members.iter().any(|node| node.id == *name));
         let program = Program::is_version(&version).then(|| Program::new(version, known_rules));
         let accuses = clouds.into_iter().filter(|seen| seen.convicted).map(|seen| seen.cloud).collect();
-        Self { program, adopted_rules, reason, missed_renewal, accuses, fault: None }
+        Self { program, adopted_rules, reason, missed_renewal, accuses, register, fault: None }
     }
 
     pub(super) fn of_failure(failure: &Failure) -> Self {

@@ -93,19 +93,20 @@ fn read(running: &Running, describe: impl FnOnce(View<'_>) -> Result<Vec<String>
 fn register(view: View<'_>) -> Result<Vec<String>, Fatal> {
     let register = view.state.register();
     let head = register.head();
-    let position = register.position(view.state, view.records)?;
+    let position = register.position();
+    let time = register.last_link(view.records)?.map(|link| link.time).unwrap_or_default();
     let convicted = view.state.genesis().clouds().filter(|cloud| view.state.is_flagged(cloud));
 
     let mut lines = vec![format!(
-        "  register: height {} (block {}, results {}), sealed {}, tip {} ({}), later votes by {}, {} changes wait",
+        "  register: height {} (block {}, results {}), sealed {}, term {} of epochs {:?}, {} changes wait: {}",
         position.height,
         head.place.number,
         short(&head.results.hash),
         register.sealed(),
-        position.tip,
-        position.tip_hash.as_ref().map_or("no hash".into(), short),
-        names(position.voters),
+        position.term.number,
+        position.term.era.epochs,
         register.waiting(),
+        register.wait(view.state, view.records, time)?,
     )];
     lines.extend(register.stopped().map(|why| format!("  its register has stopped: {why}")));
     lines.extend(convicted.map(|cloud| format!("  it has convicted {cloud}")));

@@ -1,8 +1,8 @@
 //! Clock steps add up and outlast the other faults. They are healed only where the guarantees need it.
 
-use super::mirrored::MAX_AHEAD_MS;
 use super::{CLOUDS, Nemesis};
 use crate::port::Port as _;
+use tercet_core::ordering::MAX_SKEW_MS;
 use tercet_core::time::WallMillis;
 use tercetd::env::WallClock as _;
 
@@ -19,13 +19,13 @@ impl Nemesis {
 
         // Any node may come to lead its cloud.
         let agree =
-            |one: &[u64], other: &[u64]| one.iter().all(|a| other.iter().all(|b| a.abs_diff(*b) <= MAX_AHEAD_MS));
+            |one: &[u64], other: &[u64]| one.iter().all(|a| other.iter().all(|b| a.abs_diff(*b) <= MAX_SKEW_MS));
         if (0..clocks.len()).any(|at| clocks[..at].iter().any(|other| agree(&clocks[at], other))) {
             return;
         }
 
         // Blocks may already carry the latest time.
         let latest = clocks.into_iter().flatten().max().unwrap_or_default();
-        self.port.correct_clocks(WallMillis(latest), MAX_AHEAD_MS);
+        self.port.correct_clocks(WallMillis(latest), MAX_SKEW_MS);
     }
 }

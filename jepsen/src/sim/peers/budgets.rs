@@ -147,7 +147,7 @@ fn longest_note(view: &View<'_>) -> Result<usize, Fatal> {
         match evidence.lie {
             Lie::DoubleVote(one, other) | Lie::ForkAtIndex(one, other) => notes.extend([one.note, other.note]),
             Lie::ForkAtSize(one, other) | Lie::DivergingNotes(one, other) => notes.extend([*one, *other]),
-            Lie::DoubleLeaseVote(..) => {}
+            Lie::DoubleLeaseVote(..) | Lie::DoubleBlock(..) => {}
         }
     }
     Ok(notes.iter().map(|note| note.text().len()).max().unwrap_or(0))

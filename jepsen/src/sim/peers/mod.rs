@@ -32,7 +32,7 @@ use tokio::time::{Instant, sleep, timeout};
 pub(super) const STACK_BYTES: usize = 2 << 20;
 const NAME: &str = "peers";
 /// How long each step may take.
-const LIMIT: Duration = Duration::from_secs(90);
+const LIMIT: Duration = Duration::from_secs(75);
 /// How long the third cloud lies before progress is first checked.
 const LYING: (Duration, Duration) = (Duration::from_secs(4), Duration::from_secs(20));
 

@@ -1,6 +1,5 @@
 //! Turns the controllers' desired state into this cloud's votes on motions (proposals). A cloud votes at once for a matching motion of
-//! another cloud, and writes its own only if none arrives; clouds take turns, and back off while nobody agrees. A matching motion whose
-//! timestamp it cannot accept is answered with one of its own.
+//! another cloud, and writes its own only if none arrives; clouds take turns, and back off while nobody agrees.
 
 use super::{Round, TICK};
 use serde::Serialize;
@@ -89,7 +88,7 @@ impl Motions {
             Ok(view.state.may_vote().then_some(earlier.filter(|cloud| !seen_down.contains(cloud)).count()))
         })?;
         let Some(turn) = turn else { return Ok(Vec::new()) };
-        let (now, mut wishes, mut answers) = (Instant::now(), Vec::new(), Vec::new());
+        let (now, mut wishes) = (Instant::now(), Vec::new());
         let last_round = self.last_round.replace(now);
         let date = replica.read(|view| view.state.register().proposal_time(view.records, at))?;
         for Desired { id, spec, why, after, is_lasting } in desired {
@@ -116,14 +115,10 @@ impl Motions {
             if is_due || replica.read(|view| wish.is_shared(view.state, view.records, view.now, date))? {
                 (open.write_at, open.pause) = (Some(now + open.pause), MAX_PAUSE.min(open.pause * 2));
                 wishes.push(wish);
-            } else if let Some(date) = replica.read(|view| wish.unanswered(view.state, view.records, view.now))? {
-                answers.push((date, wish));
             }
         }
         self.open.retain(|_, open| now < open.seen + MEMORY);
         let moves = wishes.chunks(MAX_WISHES).map(|wishes| register::Command::Move { at, wishes: wishes.to_vec() });
-        let answers =
-            answers.chunks(MAX_WISHES).map(|wishes| register::Command::Answer { at, wishes: wishes.to_vec() });
-        Ok(moves.chain(answers).map(Command::Register).collect())
+        Ok(moves.map(Command::Register).collect())
     }
 }

@@ -19,6 +19,7 @@ use crate::peers::health::stuck;
 use crate::peers::hooks::Hooks;
 use crate::peers::queues::ForwardedRequest;
 use crate::peers::recovery::{renewals, replacement, restart, restore};
+use crate::peers::register::fetch;
 use crate::peers::requests::{Topic, topic};
 use crate::peers::{Federation, Shared};
 use alerts::{agreed, attention, lies, notifications, silent_clouds};
@@ -95,6 +96,8 @@ crate::topics::topics![
     topic::<backups::AskLatest>(),
     topic::<replacement::FetchRetired>(),
     topic::<stuck::AskPosition>(),
+    topic::<fetch::AskBlocks>(),
+    topic::<fetch::AskVotes>(),
     topic::<renewals::AskApproval>(),
     topic::<restart::AskHeardSigning>(),
 ];

@@ -25,7 +25,7 @@ impl ForLeader for AskReadIndex {
             return Ok(None);
         }
         let index = shared.replica.read(|view| {
-            let may_have_forgotten = view.state.register().may_have_forgotten(view.state, view.records)?;
+            let may_have_forgotten = view.state.register().may_have_forgotten(view.state);
             Ok((!may_have_forgotten).then_some(view.applied))
         });
         index.map_err(|_| ProposeError::Stopped)

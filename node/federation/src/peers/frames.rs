@@ -16,6 +16,8 @@ use tercet_core::evidence::{Evidence, Statement};
 use tercet_core::genesis::CLOUDS;
 use tercet_core::ids::{CloudId, EpochId, FedId, Hash, NodeId, Tag};
 use tercet_core::mirrors::{LogChunk, MAX_BODIES};
+use tercet_core::ordering::Signed;
+use tercet_core::register::driver;
 use tercet_core::roots::MAX_ROOT_UPDATES;
 use tercet_core::transparency::{Leaf, SignedNote};
 use tercetd_host::env::{Connection, FrameSink, FrameSource};
@@ -83,6 +85,9 @@ pub enum Reply {
         notes: Vec<SignedNote>,
         openings: Vec<EpochId>,
         evidence: Vec<Hash>,
+        /// The subscriber's highest statements about the register that the server holds. Like the notes, they show
+        /// whether the subscriber runs on an old copy of its disks.
+        statements: Vec<Signed>,
     },
     /// This node does not lead its cloud.
     Redirect {
@@ -101,6 +106,8 @@ pub enum Reply {
         id: u64,
         answer: Answer,
     },
+    /// The server's latest message about the register. It replaces the one before.
+    Register(Box<driver::Message>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

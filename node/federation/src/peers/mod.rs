@@ -1,6 +1,6 @@
 //! Everything between this cloud and the other two: `replication/` exchanges their logs, `health/` watches the connections and their
-//! progress, `recovery/` brings back a cloud that lost its state, and `start.rs` starts this program's rules. The files beside them hold
-//! the frames between clouds, and the leader's other tasks.
+//! progress, `register/` orders changes, `recovery/` brings back a cloud that lost its state, and `start.rs` starts this program's rules.
+//! The files beside them hold the frames between clouds, and the leader's other tasks.
 //!
 //! Only the leader signs, pulls and serves; followers redirect to it. Nothing here decides a vote or a level: it proposes what it has
 //! verified, and signs what Raft has committed.
@@ -14,7 +14,7 @@ mod leases;
 mod logs;
 pub mod queues;
 pub mod recovery;
-mod register;
+pub(crate) mod register;
 mod replicas;
 pub mod replication;
 pub mod requests;
@@ -95,6 +95,7 @@ pub struct Shared {
     fitness: fitness::Fitness,
     leases: leases::Clock,
     logs: logs::Requests,
+    register: register::Exchange,
     renewals: renewals::Waiting,
     backups: backup::Slots,
     heard_signing: restart::HeardSigning,
@@ -192,6 +193,7 @@ impl Federation {
             fitness: fitness::Fitness::default(),
             leases: leases::Clock::default(),
             logs: logs::Requests::default(),
+            register: register::Exchange::default(),
             renewals: renewals::Waiting::default(),
             backups: backup::Slots::default(),
             heard_signing: restart::HeardSigning::default(),
@@ -223,12 +225,16 @@ impl Federation {
         let (notes, votes) = (self.shared.clone(), self.shared.clone());
         let sign: Handler = Arc::new(move |from, request| Box::pin(sign::answer(notes.clone(), from, request)));
         let sign_lease: Handler = Arc::new(move |_, request| Box::pin(leases::sign(votes.clone(), request)));
+        let statements = self.shared.clone();
+        let sign_statements: Handler =
+            Arc::new(move |_, request| Box::pin(register::sign::answer(statements.clone(), request)));
         let ask_lease = leader::method::<LeaseQuestion>(self.shared.clone());
         let (contact, alerts) =
             (leader::method::<contact::IsCutOff>(self.shared.clone()), alerts::method(self.shared.clone()));
         let mut methods = vec![
             (Method::Sign, sign),
             (Method::SignLease, sign_lease),
+            (Method::SignStatements, sign_statements),
             ask_lease,
             logs::method(self.shared.clone()),
             erasure::method(self.shared.clone()),
@@ -358,6 +364,7 @@ async fn follow_leadership(shared: Arc<Shared>) {
         };
         work.shutdown().await;
         shared.signed.send_replace(None);
+        shared.register.clear();
         shared.peer_status.disconnect();
         lock(&shared.probes).clear();
         shared.replica.refuse_events(false);
@@ -381,7 +388,7 @@ fn start_leading(shared: &Arc<Shared>, work: &mut JoinSet<()>) {
     work.spawn(shared.supervised("replacement", replacement::lead));
     work.spawn(shared.supervised("sign", sign::lead));
     work.spawn(shared.supervised("roles", |shared| may_end(leases::lead(shared))));
-    work.spawn(shared.supervised("register", register::lead));
+    register::lead(shared, work);
     shared.hooks.lead(shared, work);
     work.spawn(shared.supervised("relay", relay::run));
     work.spawn(shared.supervised("stalls", stalls::run));

@@ -93,10 +93,12 @@ pub enum Method {
     ReadIndex = 42,
     /// A leader asks a follower whether it lacks the leader's faults.
     Fitness = 50,
+    /// A follower signs its cloud's statements about the register's blocks.
+    SignStatements = 51,
 }
 
 impl Method {
-    const ALL: [Self; 20] = [
+    const ALL: [Self; 21] = [
         Self::RaftAppend,
         Self::RaftVote,
         Self::RaftPreVote,
@@ -117,6 +119,7 @@ impl Method {
         Self::DeviceAddress,
         Self::ReadIndex,
         Self::Fitness,
+        Self::SignStatements,
     ];
 
     pub fn from_byte(byte: u8) -> Option<Self> {

@@ -13,7 +13,7 @@ pub struct Evidence {
     /// The convicted cloud.
     #[cfg_attr(feature = "schemas", schema(value_type = Name))]
     pub cloud: CloudId,
-    /// `double-vote`, `fork-at-size`, `fork-at-index`, `diverging-notes` or `double-lease-vote`.
+    /// `double-vote`, `fork-at-size`, `fork-at-index`, `diverging-notes`, `double-lease-vote` or `double-block`.
     pub kind: String,
 }
 

@@ -78,11 +78,35 @@ pub struct StatusWithReplaced {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(feature = "schemas", schema(value_type = Vec<Name>))]
     pub missed_renewal: Vec<NodeId>,
+    /// Absent until the cluster has had a change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub register: Option<RegisterStatus>,
+}
+
+/// How far a node's cloud has come in ordering changes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct RegisterStatus {
+    /// The cloud that orders the changes in this term.
+    #[cfg_attr(feature = "schemas", schema(value_type = Name))]
+    pub leader: CloudId,
+    /// It begins at 0 again after each renewal or replacement of a cloud.
+    pub term: u64,
+    /// The number of executed blocks.
+    pub height: u64,
+    /// The number of blocks that can never be rolled back.
+    pub sealed: u64,
+    /// The number of changes and proposals that are not executed yet.
+    pub waiting: u64,
+    /// Why they wait, once one has waited for a second.
+    pub waits_for: Option<String>,
 }
 
 impl StatusWithReplaced {
     pub fn new(status: Status, replaced: Vec<CloudId>) -> Self {
-        Self { status, replaced, known_rules: None, adopted_rules: None, reason: None, missed_renewal: Vec::new() }
+        let (known_rules, adopted_rules, reason, missed_renewal, register) = Default::default();
+        Self { status, replaced, known_rules, adopted_rules, reason, missed_renewal, register }
     }
 }
 

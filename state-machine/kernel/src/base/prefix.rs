@@ -47,7 +47,17 @@ pub enum Prefix {
     /// The table of undo records, with which register blocks that are not yet sealed can be rolled back.
     Undo = b'z',
     RegisterProgress = b'g',
-    /// The row with the timers and budgets by which a cloud delays its votes on blocks.
+    /// The row with this cloud's state in the ordering protocol.
+    Ordering = 0xaa,
+    /// The table of the blocks that leaders have offered, by hash.
+    OfferedBlocks = 0xab,
+    /// The table of the blocks whose ancestors and bodies are all here.
+    HeldBlocks = 0xac,
+    /// For each peer, the stack of the pages of blocks that are being fetched from it.
+    FetchedPages = 0xad,
+    /// The table of the accepts that have sealed blocks.
+    Seals = 0xae,
+    /// The row with the timers and budgets by which a cloud delayed its votes on blocks.
     RegisterPace = 0x8c,
     /// The row with the progress of a cloud that is far behind, and the table of the pages that it has yet to execute.
     Replay = 0x96,

@@ -188,3 +188,5 @@ pub const EXACT_WITNESS_SINCE: u32 = 13;
 /// From this version of the register rules, a predecessor's vote counts against a successor only under a head which
 /// that successor has named itself.
 pub const OWN_HEADS_SINCE: u32 = 13;
+/// From this version of the register rules, leaders order the blocks in terms, and no cloud votes on a block.
+pub const TERMS_SINCE: u32 = 13;

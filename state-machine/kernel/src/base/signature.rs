@@ -47,6 +47,11 @@ impl PublicKey {
         key.point().map(|_| key)
     }
 
+    /// Takes a key's bytes as they are. If they are invalid, no signature verifies with it.
+    pub(crate) fn unchecked(bytes: [u8; 32]) -> Self {
+        Self(bytes)
+    }
+
     fn point(&self) -> Result<VerifyingKey, SignatureError> {
         let place = usize::from(self.0[0]) % DECODED;
         let known = KEYS.with_borrow(|keys| keys[place]);

@@ -3,9 +3,10 @@
 
 use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, FedId, NodeId};
-use crate::base::opening::{Opening, OpeningError};
+use crate::base::opening::{MAX_NODES_PER_CLOUD, Opening, OpeningError};
 use crate::base::roots::Roots;
 use crate::base::signature::{PublicKey, Signature, SigningKey};
+use crate::base::wire::{Reader, WireError, Writer};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -95,5 +96,15 @@ pub(crate) fn signers_among<'a>(
             let Some(key) = set.key(node) else { return false };
             *verdicts.entry((node, key.to_bytes())).or_insert_with(|| key.verify(message, signature).is_ok())
         })
+    })
+}
+
+pub(crate) fn write_signatures(out: Writer, signatures: &[(NodeId, Signature)]) -> Writer {
+    out.list(signatures, |out, (node, signature)| out.lp(node.as_str().as_bytes()).raw(&signature.0))
+}
+
+pub(crate) fn read_signatures(reader: &mut Reader<'_>) -> Result<Vec<(NodeId, Signature)>, WireError> {
+    reader.list("signatures", MAX_NODES_PER_CLOUD, |reader| {
+        Ok((reader.name(NodeId::MAX_BYTES)?, Signature(reader.array()?)))
     })
 }

@@ -39,6 +39,7 @@ pub mod domain {
     pub const OBJECT: &str = "tercet/v1/object";
     pub const BLOCK: &str = "tercet/v1/block";
     pub const ORDERING: &str = "tercet/v1/ordering";
+    pub const POSITION: &str = "tercet/v1/position";
     pub const RESULTS: &str = "tercet/v1/results";
     pub const ROOT_CHANGE: &str = "tercet/v1/root-change";
     pub const ROOT_UPDATE: &str = "tercet/v1/root-update";

@@ -77,7 +77,9 @@ pub struct Results {
 impl Era {
     /// Whether a cloud in this era knows every renewal and root update of the other era.
     pub fn includes(&self, other: &Self) -> bool {
-        self.root_serial >= other.root_serial && self.epochs.iter().zip(other.epochs).all(|(own, other)| *own >= other)
+        // A root update can make an epoch invalid that another cloud has known, so it overrides the earlier numbers.
+        let knows_epochs = self.epochs.iter().zip(other.epochs).all(|(own, other)| *own >= other);
+        self.root_serial > other.root_serial || (self.root_serial == other.root_serial && knows_epochs)
     }
 }
 
@@ -91,10 +93,6 @@ impl Term {
     #[must_use]
     pub fn next(self) -> Self {
         Self { era: self.era, number: self.number.saturating_add(1) }
-    }
-
-    pub(super) fn write(&self, out: Writer) -> Writer {
-        self.era.epochs.into_iter().fold(out.u32(self.era.root_serial), Writer::u32).u64(self.number)
     }
 }
 
@@ -114,14 +112,6 @@ impl BlockId {
         }
         (self.rank, Reverse(self.hash)) > (other.rank, Reverse(other.hash))
     }
-
-    pub(super) fn write(&self, out: Writer) -> Writer {
-        let out = match self.rank {
-            Rank::Legacy { number } => out.u8(0).u64(number),
-            Rank::Term { term, height } => term.write(out.u8(1)).u64(height),
-        };
-        out.raw(&self.hash.0)
-    }
 }
 
 impl Block {
@@ -130,10 +120,7 @@ impl Block {
     }
 
     pub fn id(&self) -> BlockId {
-        let Header { height, time, results, sealed } = self.header;
-        let out = self.parent.write(self.term.write(Writer::new(domain::BLOCK)));
-        let out = out.u32(self.rules).u64(height).u64(time.0).raw(&results.hash.0).u64(results.height).u64(sealed);
-        BlockId { rank: self.rank(), hash: out.list(&self.items, |out, item| out.raw(&item.0)).hash() }
+        BlockId { rank: self.rank(), hash: self.write(Writer::new(domain::BLOCK)).hash() }
     }
 }
 

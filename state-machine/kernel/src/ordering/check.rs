@@ -8,7 +8,7 @@ use crate::base::records::Fatal;
 use crate::base::rules::RULES;
 
 /// How far a block's time may be from a follower's clock.
-const MAX_SKEW_MS: u64 = 300_000;
+pub const MAX_SKEW_MS: u64 = 300_000;
 
 impl Orderer {
     /// A term's first block claims nothing new, so a follower can check it without having executed the parent.

@@ -49,7 +49,7 @@ pub trait Chain {
     fn admits(&self, items: &[Hash]) -> Result<bool, Fatal>;
 
     /// Stores a block that this cloud offers or accepts. It holds the parent and the items.
-    fn store(&mut self, block: &Block);
+    fn store(&mut self, block: &Block) -> Result<(), Fatal>;
 
     /// Rolls back the executed blocks that are not ancestors of this one, and executes up to it. The chain may take
     /// several calls for that. It stops at a block that names other results than its own.

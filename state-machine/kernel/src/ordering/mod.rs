@@ -1,7 +1,7 @@
 //! The protocol that puts the register's blocks in one order. It is pure and synchronous: statements and the time go
 //! into [`Orderer::step`], and statements to sign and blocks to execute come out. It knows nothing of events.
 //!
-//! The register does not call it yet.
+//! `register/driver/` runs it on the register's tables. `docs/internals/ordering.md` describes both.
 //!
 //! # Protocol
 //!
@@ -46,6 +46,7 @@
 //! `tests/ordering/` has a script for each rule, and a search for violations of both claims.
 
 mod block;
+mod bytes;
 mod check;
 mod host;
 mod orderer;
@@ -54,7 +55,8 @@ mod statement;
 mod timer;
 
 pub use block::{Block, BlockId, Era, Header, Rank, Results, Term};
+pub use check::MAX_SKEW_MS;
 pub use host::{Chain, Context, Executed, Standing};
-pub use orderer::{Input, Orderer};
+pub use orderer::{Input, Orderer, Stage};
 pub use relay::{MAX_STATEMENTS, Report, Wanted};
 pub use statement::{Signed, Statement};

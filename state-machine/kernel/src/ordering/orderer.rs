@@ -50,6 +50,21 @@ pub enum Input {
     Tick,
 }
 
+/// How far the next block has come at one cloud.
+#[derive(Debug, Clone, Copy)]
+pub enum Stage<'a> {
+    /// The cloud has yet to learn its lock from both peers.
+    Recovering,
+    /// Its nodes have not signed its latest statement.
+    Signing,
+    /// It has no offer of the leader.
+    Offering,
+    /// It has not accepted this offer.
+    Checking(&'a Block),
+    /// It has offered or accepted the block, and lacks the accepts of a quorum.
+    Accepting,
+}
+
 impl Orderer {
     /// Rule 11: starts a cloud that has all its state. `lock` is the highest legacy block that it has executed, or has
     /// voted for and knows a quorum for. In a new cluster it is the default id.
@@ -76,9 +91,13 @@ impl Orderer {
         }
     }
 
-    /// Starts a renewed or restored cloud, or a successor. Its new epoch is part of `era`.
-    pub fn start_recovering(me: usize, era: Era, now: Millis) -> Self {
-        Self { is_recovering: true, ..Self::start(me, era, BlockId::default(), now) }
+    /// Begins rule 10 in a renewed or restored cloud, or a successor. Its new epoch is part of `era`. A restored cloud
+    /// keeps its certified blocks, because its peers may have no others.
+    pub fn begin_recovery(&mut self, era: Era, now: Millis) {
+        self.is_recovering = true;
+        self.accepted = None;
+        self.lock = self.certified.rank;
+        self.change_era(era, now);
     }
 
     pub fn term(&self) -> Term {
@@ -87,6 +106,27 @@ impl Orderer {
 
     pub fn is_recovering(&self) -> bool {
         self.is_recovering
+    }
+
+    /// The highest certified block that the cloud holds.
+    pub fn certified(&self) -> BlockId {
+        self.certified
+    }
+
+    /// What the cloud waits for, if it has an item to order. No rule depends on this.
+    pub fn stage(&self, executed: BlockId) -> Stage<'_> {
+        let is_open = |block: BlockId| block.term() == Some(self.term) && block.rank > executed.rank;
+        if self.is_recovering {
+            Stage::Recovering
+        } else if self.unsigned().iter().any(|statement| statement.term() == Some(self.term)) {
+            Stage::Signing
+        } else if let Some(offer) = self.leaders_offer() {
+            Stage::Checking(offer)
+        } else if self.own_statements().iter().filter_map(Statement::block).any(is_open) {
+            Stage::Accepting
+        } else {
+            Stage::Offering
+        }
     }
 
     /// The statements that this cloud's nodes are to sign, once Raft has committed the step that made them.
@@ -107,7 +147,7 @@ impl Orderer {
             Input::Report { peer, report } => self.receive(peer, report, chain)?,
             Input::Signed(signed) => self.relayed.insert(0, signed),
             Input::Era(era) if era != self.term.era && era.includes(&self.term.era) => {
-                self.enter(Term { era, number: 0 }, context.now);
+                self.change_era(era, context.now);
             }
             Input::Era(_) | Input::Tick => {}
         }
@@ -173,6 +213,14 @@ impl Orderer {
         }
     }
 
+    fn change_era(&mut self, era: Era, now: Millis) {
+        // A renewed peer may no longer have the blocks that it has named.
+        for peer in self.peers().filter(|peer| era.epochs[*peer] != self.term.era.epochs[*peer]) {
+            self.inboxes[peer] = Inbox::default();
+        }
+        self.enter(Term { era, number: 0 }, now);
+    }
+
     fn enter(&mut self, term: Term, now: Millis) {
         self.term = term;
         self.has_complained = false;
@@ -207,7 +255,7 @@ impl Orderer {
             }
         };
 
-        chain.store(&block);
+        chain.store(&block)?;
         self.offered = Some(block);
         Ok(())
     }
@@ -246,7 +294,7 @@ impl Orderer {
         let Some(offer) = self.leaders_offer() else { return Ok(()) };
         let is_parent_safe = offer.parent.rank >= self.lock || mutant!(OrderingLockIgnored);
         if is_parent_safe && held.contains(&offer.parent) && self.is_valid(offer, context, chain)? {
-            chain.store(offer);
+            chain.store(offer)?;
             self.lock_on(offer.id());
         }
         Ok(())

@@ -110,8 +110,18 @@ impl Orderer {
     }
 
     /// All signed statements that this cloud has. Some occur more than once.
-    pub(super) fn known(&self) -> impl Iterator<Item = &Signed> {
+    pub fn known(&self) -> impl Iterator<Item = &Signed> {
         self.relayed.iter().chain(self.inboxes.iter().flat_map(Inbox::statements))
+    }
+
+    /// The statements of this cloud's own report.
+    pub fn relayed(&self) -> &[Signed] {
+        &self.relayed
+    }
+
+    /// The last report that this cloud has taken from a peer.
+    pub fn report_of(&self, peer: usize) -> &Report {
+        &self.inboxes[peer].latest
     }
 
     pub(super) fn signers(&self, statement: Statement) -> CloudSet {

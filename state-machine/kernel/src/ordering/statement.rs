@@ -43,16 +43,17 @@ impl Statement {
         }
     }
 
+    /// The block that is offered or accepted.
+    pub fn block(&self) -> Option<BlockId> {
+        match self {
+            Self::Offer(block) | Self::Accept(block) => Some(*block),
+            Self::Enter { .. } | Self::Complain(_) => None,
+        }
+    }
+
     /// The bytes that the nodes of a cloud sign.
     pub fn bytes(&self, fed: &FedId, cloud: &CloudId, epoch: &EpochId) -> Vec<u8> {
-        let out = Writer::new(domain::ORDERING).raw(&fed.0).lp(cloud.as_bytes()).raw(&epoch.0);
-        let out = match self {
-            Self::Enter { term, highest } => highest.write(term.write(out.u8(0))),
-            Self::Complain(term) => term.write(out.u8(1)),
-            Self::Offer(block) => block.write(out.u8(2)),
-            Self::Accept(block) => block.write(out.u8(3)),
-        };
-        out.finish()
+        self.write(Writer::new(domain::ORDERING).raw(&fed.0).lp(cloud.as_bytes()).raw(&epoch.0)).finish()
     }
 }
 
@@ -80,5 +81,26 @@ impl Signed {
         let message = self.statement.bytes(roots.fed_id(), &self.signers.cloud, &self.epoch);
         let signatures = Vec::from_iter(self.signatures.iter().map(|(node, signature)| (node, signature)));
         signers_among([&signers].into_iter(), &message, &signatures).next().is_some()
+    }
+
+    /// Whether an outsider who knows these epoch certificates can attribute the statement to its cloud.
+    pub fn is_attributable(&self, roots: &Roots, openings: &[Opening]) -> bool {
+        let is_its_epoch = |epoch: &Opening| {
+            epoch.is_epoch()
+                && (&epoch.cloud, epoch.number) == (&self.signers.cloud, self.signers.epoch)
+                && epoch.id(roots.fed_id()) == self.epoch
+        };
+
+        // A root key that has been replaced since could otherwise forge statements of the eras before that.
+        openings.iter().any(is_its_epoch) && self.signers.check_under(roots).is_ok() && self.is_valid(roots)
+    }
+
+    /// Whether one epoch of a cloud has offered, or has accepted, two different blocks of one rank.
+    pub fn contradicts(&self, other: &Self) -> bool {
+        use Statement::{Accept, Offer};
+        let ((Offer(one), Offer(two)) | (Accept(one), Accept(two))) = (self.statement, other.statement) else {
+            return false;
+        };
+        (self.cloud, self.epoch) == (other.cloud, other.epoch) && one.rank == two.rank && one.hash != two.hash
     }
 }

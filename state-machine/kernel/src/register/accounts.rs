@@ -129,7 +129,7 @@ pub struct Administrators {
 impl Administrators {
     /// The accounts that have an administrator's rights, given that the first `sealed` blocks of the register can no
     /// longer be rolled back. A removal from the list of administrators applies at once. An addition applies only once
-    /// its block is sealed (ordering.md, "Byzantine and renewed clouds"), or an account could use rights that a
+    /// its block is sealed, or an account could use rights that a
     /// rollback then takes away.
     pub fn at(&self, sealed: u64) -> BTreeSet<AccountId> {
         let is_seen = sealed >= self.height;

@@ -1,16 +1,16 @@
 //! Advances the register: executes the blocks that came into force, and rolls back the blocks of a fork that a
 //! Byzantine cloud caused.
 
-use super::apply::{Head, Register, content, has_peer_rules};
+use super::apply::{Head, Register, content, has_secrets, has_terms, named_secrets};
 use super::change::{self, Change};
 use super::execute::{Context, Listed, execute};
 use super::link::{Block, Place, Results};
 use super::objects::{LINKS, OBJECTS, OUTCOMES, Outcome, UNDO, Undo, key, key_of_link};
-use super::{CHANGES, Changed, Effect, Fact, Kinds, RULES, SECRETS, SYSTEM, motion, order, rules};
+use super::{CHANGES, Changed, Effect, Fact, Kinds, RULES, SECRETS, SYSTEM, expiry, motion, rules, secret_values};
 use crate::base::declared::{Declarer, ObjectId};
 use crate::base::records::{Fatal, Records, RecordsMut, Row};
 use crate::base::rejection::reply;
-use crate::base::rules::BRANCH_RESULTS_SINCE;
+use crate::base::time::Millis;
 use crate::base::wire::{Writer, domain};
 use crate::domains::view::Facts;
 use crate::finality::ledger::Tx;
@@ -52,47 +52,6 @@ impl RecordsMut for UndoLog<'_> {
 }
 
 impl Register {
-    /// Executes the blocks that have come into force (ordering.md, rule 3). Returns whether the last executed block or
-    /// the highest sealed block changed, which may let this cloud vote for more blocks.
-    pub(super) fn execute_in_force(
-        &mut self,
-        tx: &mut Tx<'_>,
-        kinds: &dyn Kinds,
-        facts: &mut dyn Facts<Fact>,
-        changed: &mut Changed,
-    ) -> Result<bool, Fatal> {
-        let (best, sealed) = self.in_force(tx)?;
-        let before = (self.head(), self.sealed);
-        self.index.is_behind = false;
-
-        // Rule 3: only a block in force is executed. After a fork, every honest cloud chooses the same one: the higher
-        // number, then the smaller hash.
-        if let Some(best) = best.filter(|best| order::goes_before(*best, self.head().place)) {
-            match self.is_far_behind() {
-                true => self.replay.push_page(tx, best),
-                false => self.go_to(tx, best, kinds, facts, changed)?,
-            }
-        }
-
-        // Sealing takes effect only for a block that this cloud has executed.
-        if let Some(sealed) = sealed.and_then(|sealed| self.recent.iter().find(|head| head.place == sealed)).copied() {
-            self.seal(tx, sealed.results.height);
-        }
-
-        if self.head() != before.0 {
-            self.index.forget_below(self.first());
-        }
-
-        Ok(before != (self.head(), self.sealed))
-    }
-
-    /// The highest block in force and the highest sealed block, by the votes that this cloud knows now.
-    pub(super) fn in_force(&self, tx: &Tx<'_>) -> Result<(Option<Place>, Option<Place>), Fatal> {
-        let genesis = &tx.ledger.genesis;
-        let locks_all = |place| self.index.has_older_rules(place);
-        Ok(order::in_force_with_locks(genesis, &self.known(tx)?, genesis.set(&tx.ledger.memory.flagged), &locks_all))
-    }
-
     /// Makes `best` the last executed block: rolls back the executed blocks that are not its ancestors, then executes
     /// the blocks up to it.
     pub(super) fn go_to(
@@ -129,11 +88,10 @@ impl Register {
         // Executed blocks above that ancestor have lost a fork.
         if back > 0 {
             let kept = self.head().results.height.saturating_sub(back);
-            // A sealed block is never rolled back (ordering.md, "Byzantine and renewed clouds"), and its undo record is
-            // gone. A fork below a sealed block arises only after two clouds lost their state, and execution then
-            // stops.
+            // A sealed block is never rolled back, and its undo record is gone. A fork below a sealed block arises
+            // only after two clouds lost their state, and execution then stops.
             if kept < self.sealed {
-                self.index.stopped = Some(format!(
+                self.work.stopped = Some(format!(
                     "the other clouds continue from link {kept}, but every cloud had seen link {}; replace a cloud that is \
                      convicted or gone (docs/operate/replacing.md), and then renew cloud {} (docs/operate/troubleshoot.md)",
                     self.sealed, tx.ledger.me
@@ -145,10 +103,7 @@ impl Register {
                 self.roll_back(tx, kinds, changed)?;
             }
 
-            // The window now begins at a lower number.
-            if has_peer_rules(tx.records)? {
-                self.index.clear_window();
-            }
+            self.work.has_rolled_back = true;
             facts.tell(Fact::ListTurned { height: self.head().results.height });
         }
 
@@ -157,7 +112,7 @@ impl Register {
         for place in ahead.into_iter().rev() {
             let written = LINKS.get(tx.records, &key_of_link(&place))?;
             let Some(link) = written.map(|written| written.link).filter(|_| done < PAGE) else {
-                self.index.is_behind = true;
+                self.work.is_behind = true;
                 return Ok(());
             };
             if !self.may_execute(tx, kinds, &link)? {
@@ -171,44 +126,11 @@ impl Register {
         Ok(())
     }
 
-    /// The hash of the execution results up to the highest block that this cloud has executed among `place` and its
-    /// ancestors, or the empty hash if that block is too old. After a fork, the last executed block may be on another
-    /// branch than `place`.
-    pub(super) fn results_on_branch(&self, tx: &Tx<'_>, mut place: Place) -> Result<Results, Fatal> {
-        if rules::learnt(tx.records)? < BRANCH_RESULTS_SINCE {
-            return Ok(self.head().results);
-        }
-
-        while self.recent.front().is_some_and(|oldest| place.number >= oldest.place.number) {
-            if let Some(executed) = self.recent.iter().rev().find(|executed| executed.place == place) {
-                return Ok(executed.results);
-            }
-            if place.number < self.replay.window_start {
-                break;
-            }
-            let Some(written) = LINKS.get(tx.records, &key_of_link(&place))? else { break };
-            place = written.link.parent;
-        }
-
-        Ok(Results::default())
-    }
-
-    /// Whether the hash of execution results in a block is empty, or is that of an ancestor of the block for which this
-    /// cloud still has the hash (PROTOCOL.md section 18). A hash from another branch, or a false one, would stop every
-    /// cloud that executes the block.
-    pub(super) fn names_an_ancestor(&self, tx: &Tx<'_>, link: &Block) -> Result<bool, Fatal> {
-        if link.results.height == 0 || rules::learnt(tx.records)? < BRANCH_RESULTS_SINCE {
-            return Ok(true);
-        }
-        Ok(link.results.height <= self.results_on_branch(tx, link.parent)?.height
-            && self.recent.iter().any(|executed| executed.results == link.results))
-    }
-
     /// Whether this cloud can execute a block now. The cloud stops at an unknown version of the register rules, or if
-    /// the block's hash of earlier execution results differs from its own (ordering.md, "Safety argument"), because its
+    /// the block's hash of earlier execution results differs from its own, because its
     /// objects would otherwise diverge from the other clouds'.
     fn may_execute(&mut self, tx: &Tx<'_>, kinds: &dyn Kinds, link: &Block) -> Result<bool, Fatal> {
-        self.index.stopped = match self.agrees(link) {
+        self.work.stopped = match self.agrees(link) {
             _ if link.rules > RULES => {
                 Some(format!("link {} needs rules {}, this program knows {RULES}: upgrade it", link.height, link.rules))
             }
@@ -219,9 +141,62 @@ impl Register {
             _ => None,
         };
 
-        Ok(self.index.stopped.is_none()
+        Ok(self.work.stopped.is_none()
             && link.rules <= rules::learnt(tx.records)?
             && self.is_whole(tx, kinds, link, true)?)
+    }
+
+    /// Whether the hash of execution results in a block matches this cloud's hash at the same height. Returns `None` if
+    /// this cloud has not executed that height yet, and `true` if the height is too old to compare.
+    pub(super) fn agrees(&self, link: &Block) -> Option<bool> {
+        if link.results.height > self.head().results.height {
+            return None;
+        }
+        let known = self.recent.iter().find(|head| head.results.height == link.results.height);
+        Some(known.is_none_or(|head| head.results == link.results))
+    }
+
+    /// Whether this cloud holds all of a block's changes, and their secrets. If the block `is_in_force`, the votes for
+    /// its proposals need not be known here, because an honest cloud has checked them. Only `legacy/` asks about others.
+    pub(super) fn is_whole(
+        &self,
+        tx: &Tx<'_>,
+        kinds: &dyn Kinds,
+        link: &Block,
+        is_in_force: bool,
+    ) -> Result<bool, Fatal> {
+        for change in &link.changes {
+            let waiting = self.waiting.get(change);
+
+            // A change that does not wait here must have been executed, be a proposal that this cloud holds and a
+            // quorum has voted for, or have expired here. Any other is missing.
+            if !self.waits(tx.records, change)? {
+                if OUTCOMES.get(tx.records, &change.0)?.is_some()
+                    || ((is_in_force || motion::has_quorum(tx, change)?) && motion::held(tx, change)?.is_some())
+                {
+                    continue;
+                }
+                if !expiry::has_expired(tx, change)? {
+                    return Ok(false);
+                }
+            }
+
+            // A voter must hold the secret values that the change names. Execution does not wait for them.
+            if !is_in_force && !secret_values::are_held(tx, change, link.rules)? {
+                return Ok(false);
+            }
+
+            // Under the block's older register rules, some of the change's objects may be unknown, and the secrets that
+            // they refer to are not required. Older versions of Tercet vote without those secrets, so this version must
+            // not wait for them either.
+            if !waiting.map_or(Ok(false), |waiting| has_secrets(tx, &waiting.secrets))?
+                && !has_secrets(tx, &named_secrets(tx, kinds, change, rules::of_link(tx.records, link.rules)?)?)?
+            {
+                return Ok(false);
+            }
+        }
+
+        Ok(true)
     }
 
     /// Executes one block, which becomes the head, and keeps what is needed to roll it back.
@@ -264,7 +239,7 @@ impl Register {
                 reply(execute(&mut undo_log, &change, &Context { kinds, genesis, link, rules, change: hash }))?;
 
             // The results hash covers each written object, or the code of the refusal. Later blocks name it, so a cloud
-            // that computed something else stops (ordering.md, "Safety argument").
+            // that computed something else stops.
             results = results.raw(&hash.0);
             match &result {
                 Ok(ids) => {
@@ -282,7 +257,7 @@ impl Register {
             facts.tell(Fact::ChangeDone { change: hash, height: link.height, refused: result.is_err() });
             let outcome = Outcome { place, height: link.height, time: link.time, result };
             OUTCOMES.put(&mut undo_log, &hash.0, &outcome);
-            self.pace.refill();
+            self.work.has_executed = true;
         }
 
         // `put` cannot return an error, so a failed read of a previous value shows only here.
@@ -334,6 +309,13 @@ impl Register {
         for change in undo.changes {
             self.take_change(tx, kinds, &change::key(CHANGES, &change))?;
             self.take_motion(tx, change)?;
+
+            // They count as the oldest, or a faulty cloud could restart every wait with a rollback.
+            if let Some(waiting) = self.waiting.get_mut(&change)
+                && has_terms(tx.records)?
+            {
+                waiting.since = Millis(0);
+            }
         }
         Ok(())
     }

@@ -1,18 +1,17 @@
-//! The register's state and commands: records new changes, proposals and blocks. `round.rs` orders the steps that
-//! follow.
+//! The register's state and commands: records new changes, proposals and blocks. `settle.rs` runs what follows.
 
 use super::change::{self, Change};
-use super::index::Index;
+use super::driver::{Driver, Input};
+use super::legacy::{self, Around, Index, Pace};
 use super::link::{Block, Place, Results};
 use super::objects::{LINKS as WRITTEN, Written, key_of_link};
-use super::pace::Pace;
-use super::replay::Replay;
+use super::waiting::Replay;
 use super::{CHANGES, Command, Fact, Kinds, LINKS, MOTIONS, SECRETS, SYSTEM, Stateful, VALIDATED_SINCE, motion, rules};
 use crate::base::content::Content;
 use crate::base::ids::{CloudId, EventKey, Hash, TenantId};
 use crate::base::records::{Fatal, Records, Row};
 use crate::base::rejection::Answer;
-use crate::base::rules::{FINAL_SEALS_SINCE, PEERS_SINCE};
+use crate::base::rules::{FINAL_SEALS_SINCE, PEERS_SINCE, TERMS_SINCE};
 use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::Millis;
 use crate::domains::view::Facts;
@@ -21,9 +20,6 @@ use crate::finality::ledger::{self, Tx};
 use crate::finality::mirrors::double_votes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
-
-/// The number of executed blocks whose votes are still tracked, to find out when they are sealed.
-const MAX_WATCHED: usize = 16;
 
 const REGISTER_ROW: Table<Register> = Table::new(Prefix::RegisterProgress);
 
@@ -36,22 +32,42 @@ pub struct Register {
     pub(super) recent: VecDeque<Head>,
     /// The height of the highest sealed block. No block up to it can be rolled back.
     pub(super) sealed: u64,
-    /// The changes and FINAL proposals that have not been executed yet, by id.
+    /// The changes and agreed proposals that have not been executed yet, by id.
     pub(super) waiting: BTreeMap<Hash, Waiting>,
-    /// The time, by the Raft log's clock, at which this cloud last received a block of the register.
+    /// It is 0 while the register is unused. `legacy/` keeps here the time at which the last block arrived.
     pub(super) moved: Millis,
-    /// The time, by the Raft log's clock, at which the register next has work, such as a block to write or a delayed
-    /// vote, even if no message arrives.
+    /// The time, by the Raft log's clock, at which the register next has work, even if no message arrives.
     pub(super) due: Option<Millis>,
-    around: Around,
+    /// Only `legacy/` uses this and the next two fields.
+    pub(super) around: Around,
     #[serde(skip)]
     pub(super) index: Index,
-    /// Stored in its own row, which exists only from rules 11 on.
     #[serde(skip)]
     pub(super) pace: Pace,
-    /// Likewise.
+    /// This and the next field have rows of their own.
     #[serde(skip)]
     pub(super) replay: Replay,
+    #[serde(skip)]
+    pub(super) driver: Driver,
+    #[serde(skip)]
+    pub(super) work: Work,
+}
+
+/// What the current command has brought about. It is not stored.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Work {
+    /// Whether the command may allow the register to go on.
+    pub is_due: bool,
+    pub input: Option<Input>,
+    /// Whether the command adopted newer rules, under which a waiting change may name further secrets.
+    pub knows_more_kinds: bool,
+    pub has_rolled_back: bool,
+    /// Whether a change or a proposal was executed.
+    pub has_executed: bool,
+    /// Whether blocks in force remain to be executed by a later command.
+    pub is_behind: bool,
+    /// The reason why the last attempt to execute a block has failed, if it has.
+    pub stopped: Option<String>,
 }
 
 /// An executed block, and the hash of the outcomes of all changes up to and including that block.
@@ -65,19 +81,8 @@ pub struct Head {
 pub(super) struct Waiting {
     pub since: Millis,
     pub bytes: u32,
-    /// The ids of the secrets that the change names. This cloud must hold them before it votes for the change's block.
+    /// The ids of the secrets that the change names. This cloud must hold them before it accepts the change's block.
     pub secrets: Vec<Hash>,
-}
-
-/// The state outside the register that affects its decisions, as the register last saw it: whether this cloud may vote,
-/// and how many clouds were convicted or renewed. When any of these changes, the register checks again whether it can
-/// write, vote on or execute a block. The values are stored, so that a restarted replica does so at the same Raft
-/// entries as the others.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Around {
-    may_vote: bool,
-    convicted: usize,
-    floor: u64,
 }
 
 impl Stateful for Register {
@@ -88,36 +93,18 @@ impl Stateful for Register {
     fn load(records: &dyn Records) -> Result<Self, Fatal> {
         let pace = Pace::load(records)?;
         let replay = Replay::load(records)?;
-        Ok(Self { pace, replay, ..REGISTER_ROW.get(records, &[])?.unwrap_or_default() })
+        let driver = Driver::load(records)?;
+        Ok(Self { pace, replay, driver, ..REGISTER_ROW.get(records, &[])?.unwrap_or_default() })
     }
 
     fn apply(&mut self, tx: &mut Tx<'_>, _: &mut dyn Facts<Fact>, command: &Command) -> Answer {
         match command {
-            Command::Go { .. } => self.index.is_tick = true,
-            Command::Learn { rules } => {
-                self.index.has_work = true;
-                self.index.knows_more_kinds = *rules > rules::learnt(tx.records)?.max(VALIDATED_SINCE);
-
-                let had_seal_rules = has_seal_rules(tx.records)?;
-                let had_vote_rules = double_votes::is_enforced(tx.records)?;
-                rules::learn(tx.records, *rules)?;
-
-                // These steps run once, when this cloud reaches rules 12.
-                if !had_seal_rules && has_seal_rules(tx.records)? {
-                    self.reset_window(tx);
-                    events::announce_quarantines(tx);
-                    events::repeat_earlier_votes(tx);
-                }
-
-                // And these when it reaches rules 13.
-                if !had_vote_rules && double_votes::is_enforced(tx.records)? {
-                    double_votes::find_dropped(tx)?;
-                    events::review_double_votes(tx)?;
-                }
-            }
+            Command::Learn { rules } => self.learn(tx, *rules)?,
             Command::Move { at, wishes } => motion::make(tx, self.proposal_time(tx.records, *at)?, wishes)?,
-            Command::Answer { at, wishes } => motion::answer(tx, self.proposal_time(tx.records, *at)?, wishes)?,
-            Command::KeepSwitch(switch) => switch.keep(tx.records)?,
+            _ if !has_terms(tx.records)? => legacy::apply(self, tx, command)?,
+            Command::Go { .. } => self.work.is_due = true,
+            Command::Order { input, .. } => self.take_input(tx, input)?,
+            Command::Answer { .. } | Command::KeepSwitch(_) => {}
         }
         Ok(())
     }
@@ -128,6 +115,32 @@ impl Stateful for Register {
 }
 
 impl Register {
+    /// Adopts a version of the rules, and runs the steps that begin each new one.
+    fn learn(&mut self, tx: &mut Tx<'_>, rules: u32) -> Result<(), Fatal> {
+        let had_seal_rules = has_seal_rules(tx.records)?;
+        let had_vote_rules = double_votes::is_enforced(tx.records)?;
+
+        self.work.is_due = true;
+        self.work.knows_more_kinds = rules > rules::learnt(tx.records)?.max(VALIDATED_SINCE);
+        if !has_terms(tx.records)? {
+            legacy::before_learning(self, tx, rules)?;
+        }
+        rules::learn(tx.records, rules)?;
+
+        // These steps run once, when this cloud reaches rules 12.
+        if !had_seal_rules && has_seal_rules(tx.records)? {
+            events::announce_quarantines(tx);
+            events::repeat_earlier_votes(tx);
+        }
+
+        // And these when it reaches rules 13.
+        if !had_vote_rules && double_votes::is_enforced(tx.records)? {
+            double_votes::find_dropped(tx)?;
+            events::review_double_votes(tx)?;
+        }
+        Ok(())
+    }
+
     pub(super) fn is_unused(&self) -> bool {
         self.waiting.is_empty() && self.moved == Millis(0)
     }
@@ -135,13 +148,6 @@ impl Register {
     /// The last executed block.
     pub fn head(&self) -> Head {
         self.recent.back().copied().unwrap_or_default()
-    }
-
-    /// The lowest block number whose votes this cloud still tracks. It normally lies below the last executed block: a
-    /// slower cloud's votes and audits may still arrive, and are needed to make executed blocks safe from rollback.
-    pub(super) fn first(&self) -> u64 {
-        let at = self.recent.len().saturating_sub(MAX_WATCHED);
-        self.recent.get(at).map_or(0, |head| head.place.number).max(self.replay.window_start)
     }
 
     /// The height of the highest sealed block. No block up to it can be rolled back.
@@ -172,32 +178,11 @@ impl Register {
     /// The reason why this cloud has stopped executing blocks, such as execution results that differ from the other
     /// clouds', or an unknown version of the register rules.
     pub fn stopped(&self) -> Option<&str> {
-        self.index.stopped.as_deref()
+        self.work.stopped.as_deref()
     }
 
-    /// Marks the register as having work if its timer is due, or if this cloud's right to vote, the number of convicted
-    /// clouds or the count of cloud renewals changed.
-    pub(super) fn wake_if_due(&mut self, tx: &Tx<'_>) {
-        if self.is_unused() {
-            return;
-        }
-
-        let around = Around {
-            may_vote: tx.ledger.may_vote(),
-            convicted: tx.ledger.memory.flagged.len(),
-            floor: self.index.floor(tx),
-        };
-
-        let is_due = self.due.is_some_and(|due| due <= tx.ledger.now());
-        self.index.has_work |= is_due || around != self.around;
-        if around != self.around {
-            self.pace.refill();
-        }
-        self.around = around;
-    }
-
-    /// Records the changes, blocks and proposals that the command accepted, and wakes the register if votes on a block
-    /// changed. `read` counts the entries of `tx.facts` that were already scanned.
+    /// Records the changes, blocks and proposals that the command accepted. `read` counts the entries of `tx.facts` that
+    /// were already scanned.
     pub(super) fn notice(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds, read: &mut usize) -> Result<(), Fatal> {
         while let Some(fact) = tx.facts.get(*read) {
             *read += 1;
@@ -215,26 +200,22 @@ impl Register {
                         motion::hear(tx, id, content_hash)?;
                     }
 
-                    // A proposal can become FINAL before its body arrives here, because votes travel separately. Its
-                    // level will not change again to announce it, so it is queued for the next block now. The register
-                    // is woken too, since a block may have waited for this body.
+                    // A proposal can have its quorum before its body arrives here, because votes travel separately. No
+                    // further vote may come, so it is queued for the next block now. The register is woken too, since
+                    // a block may have waited for this body.
                     self.take_motion(tx, id)?;
-                    self.index.has_work = true;
+                    self.work.is_due = true;
                 }
                 (LINKS, _) => self.take_link(tx, &key, content_hash)?,
                 (SYSTEM, CHANGES) => self.take_change(tx, kinds, &key)?,
-                (SYSTEM, _) => self.index.has_work = true,
+                (SYSTEM, _) => self.work.is_due = true,
                 _ => {}
             }
-        }
-
-        // An unused register watches no numbers.
-        if self.moved > Millis(0) {
-            self.follow_votes(tx)?;
         }
         Ok(())
     }
 
+    /// Stores a block that was ordered as an event. Later blocks may have it as an ancestor.
     fn take_link(&mut self, tx: &mut Tx<'_>, key: &EventKey, content_hash: Hash) -> Result<(), Fatal> {
         let Some((content, by)) = content(tx, LINKS, key, Some(content_hash))? else { return Ok(()) };
         let Some((number, link)) = Block::read(&content) else { return Ok(()) };
@@ -246,7 +227,7 @@ impl Register {
 
         let place = Place { number, link: content_hash };
         self.moved = self.moved.max(tx.ledger.now());
-        self.index.has_work = true;
+        self.work.is_due = true;
         WRITTEN.put(tx.records, &key_of_link(&place), &Written { link, by, since: tx.ledger.now() });
         Ok(())
     }
@@ -277,6 +258,15 @@ pub(super) fn has_peer_rules(records: &dyn Records) -> Result<bool, Fatal> {
 /// Whether this cloud has learnt the rules under which no cloud can hide a vote or a block from a correct one.
 pub(super) fn has_seal_rules(records: &dyn Records) -> Result<bool, Fatal> {
     Ok(rules::learnt(records)? >= FINAL_SEALS_SINCE)
+}
+
+/// Whether this cloud has learnt the rules under which leaders order the blocks in terms. Before those, `legacy/` does.
+pub(super) fn has_terms(records: &dyn Records) -> Result<bool, Fatal> {
+    Ok(rules::learnt(records)? >= TERMS_SINCE)
+}
+
+pub(super) fn age(tx: &Tx<'_>, since: Millis) -> u64 {
+    tx.ledger.now().0.saturating_sub(since.0)
 }
 
 pub(super) fn own(name: &str) -> TenantId {

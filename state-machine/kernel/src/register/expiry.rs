@@ -1,44 +1,34 @@
-//! Expiry of changes whose secrets never arrived. No link can list such a change, so it would otherwise wait forever.
+//! Expiry of changes that no block can list, because their secrets never arrived or their key no longer counts. They
+//! would otherwise wait for ever.
 //!
-//! Each cloud decides by its own logged time, so expiry is not a refusal: the cloud only stops putting the change into
-//! its links. If another cloud lists the change, this one reads it from its event, and votes and executes as usual.
+//! Each cloud decides by its own logged time, so expiry is not a refusal: the cloud only stops waiting. If another cloud
+//! lists the change, this one reads it from its event, and executes it as usual.
 
 use super::apply::{Register, content};
 use super::change::{self, Change};
-use super::{CHANGES, MAX_WAIT_MS, SYSTEM, rules};
+use super::{CHANGES, Kinds, MAX_WAIT_MS, SYSTEM, rules};
 use crate::base::ids::Hash;
 use crate::base::records::Fatal;
 use crate::base::rules::EXPIRY_SINCE;
 use crate::base::time::Millis;
 use crate::finality::ledger::Tx;
-use std::collections::BTreeSet;
 
 impl Register {
-    /// Drops the waiting changes whose secrets have not reached this cloud in time. Returns the time at which the next
-    /// such change expires.
-    pub(super) fn expire(&mut self, tx: &Tx<'_>) -> Result<Option<Millis>, Fatal> {
-        if self.waiting.is_empty() || rules::learnt(tx.records)? < EXPIRY_SINCE {
-            return Ok(None);
-        }
-
-        // A change that a block may list never expires.
-        let complete: BTreeSet<Hash> = self.listable(tx)?.into_iter().map(|(change, _)| *change).collect();
+    /// Drops the items that have waited too long and are not admissible. Returns the time of the next check.
+    pub(super) fn expire_items(&mut self, tx: &Tx<'_>, kinds: &dyn Kinds) -> Result<Option<Millis>, Fatal> {
         let now = tx.ledger.now();
-        let before = self.waiting.len();
-        let mut next = None::<Millis>;
-        self.waiting.retain(|change, waiting| {
-            let end = Millis(waiting.since.0 + MAX_WAIT_MS);
-            if end > now && !complete.contains(change) {
-                next = Some(next.map_or(end, |next| next.min(end)));
-            }
-            end > now || complete.contains(change)
-        });
+        let ends = self.waiting.iter().map(|(id, waiting)| (*id, Millis(waiting.since.0 + MAX_WAIT_MS)));
+        let next = ends.clone().map(|(_, end)| end).filter(|end| *end > now).min();
+        let overdue = Vec::from_iter(ends.filter(|(_, end)| *end <= now).map(|(id, _)| id));
 
-        if self.waiting.len() < before {
-            // The register's in-memory state is written to disk only if it differs from that of an unused register.
-            // Make the time of its last activity nonzero, or the stored state would keep the changes that have just
-            // expired.
-            self.moved = self.moved.max(Millis(1));
+        // After a rollback, one of them may create the account of another. So those that can go first are awaited.
+        for id in &overdue {
+            if self.admissible_bytes(tx, kinds, id)?.is_some() {
+                return Ok(next);
+            }
+        }
+        for id in &overdue {
+            self.waiting.remove(id);
         }
         Ok(next)
     }

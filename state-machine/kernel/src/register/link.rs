@@ -1,4 +1,4 @@
-//! A link (block): an event that a cloud writes to put changes in order. Its only signature is its writer's vote.
+//! A link (block) as the register executes and stores it. Before rules 13, it was also the payload of an event.
 
 use super::{LINKS, MAX_CHANGES};
 use crate::base::canonical;
@@ -28,12 +28,9 @@ impl Default for Place {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Block {
-    /// The ids of the block's changes, in execution order. The list may be empty: a block cannot come into force by its
-    /// own votes once a voter has also voted for a higher, competing block, but it does come into force with a child.
-    /// An empty block serves as that child.
+    /// The ids of the block's changes, in execution order. The list may be empty.
     pub changes: Vec<Hash>,
-    /// The block's position in the register, starting at 1. Heights have no gaps, unlike the block numbers that clouds
-    /// vote on.
+    /// The block's position in the register, starting at 1. Heights have no gaps, unlike block numbers.
     pub height: u64,
     pub parent: Place,
     /// The hash of the outcomes of all changes up to an earlier block. A cloud that computed another hash stops

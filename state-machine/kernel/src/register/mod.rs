@@ -1,58 +1,42 @@
 //! The register: a replicated configuration log. All clouds execute the same changes in the same order.
 //!
-//! A **change** is an event of the tenant `system`, signed by an account. A **link** (block) is an event that a cloud
-//! writes; it names its parent link and an ordered list of changes. Clouds vote on links as on any other event, under
-//! the three rules of docs/internals/ordering.md, which `order.rs` implements:
+//! A **change** is an event of the tenant `system`, signed by an account. A **motion** (`motion.rs`) is a proposal by the
+//! clouds themselves; it counts as a change once a quorum has voted for it. A **link** (block) lists changes, and names
+//! its parent.
 //!
-//! - Rule 1: a cloud votes at most once per link number, in ascending order.
-//! - Rule 2: a cloud votes only for a link whose parent has a quorum of votes and is no lower than the cloud's
-//!   *lock*, or for the highest link that has a quorum (its *tip*). If the parent or a change is missing, it waits. It
-//!   never rejects a link.
-//! - Rule 3: a cloud *passes over* a link when it votes for a higher link that does not descend from it. A link is *in
-//!   force* (committed), with all its ancestors, once a quorum has voted for it, audited those votes, and not passed it
-//!   over.
+//! [`crate::ordering`] decides which blocks are in force and which are sealed, and `driver/` runs it on the register's
+//! tables. Only a block in force is executed (`advance.rs`, `execute.rs`). The changes of an abandoned block go into a
+//! later one. `legacy/` only replays Raft entries from before rules 13.
 //!
-//! Only a link in force is executed (`execute.rs`). Changes in abandoned links go into a later link. A link is *sealed*
-//! once every unconvicted cloud has voted for it, audited its votes and not passed it over; it is never rolled back.
-//!
-//! A **motion** (`motion.rs`) is a proposal by the clouds themselves; it counts as a change once it is FINAL. The
-//! choice of the next writer (`turn.rs`, `pace.rs`) affects only progress. docs/internals/ordering.md has a worked example and
-//! the safety argument, and PROTOCOL.md section 18 has the formats.
+//! docs/internals/ordering.md has the protocol, and PROTOCOL.md section 18 the formats.
 
 pub mod accounts;
 mod advance;
 mod apply;
 pub mod change;
 mod credentials;
+pub mod driver;
 mod dry_run;
 mod execute;
 mod expiry;
 mod hooks;
-mod index;
-mod leader;
+mod legacy;
 mod limits;
 pub mod link;
 pub mod motion;
 pub mod objects;
-pub mod order;
-mod pace;
+pub mod position;
 mod proposal_age;
 mod read;
-mod replay;
 #[doc(hidden)]
 pub mod restore;
 mod rights;
 pub mod roots;
-mod round;
 pub(crate) mod rules;
 pub mod secret_values;
 mod settle;
 mod stateful;
-mod successor;
-pub mod switch;
 pub mod tokens;
-mod turn;
-mod vote;
 mod waiting;
 pub mod waits;
 
@@ -63,21 +47,18 @@ pub use dry_run::DryRun;
 #[doc(hidden)]
 pub use hooks::{Deployment, Hooks};
 #[doc(hidden)]
+pub use legacy::Switch;
+#[doc(hidden)]
 pub use limits::Limit;
-pub use read::{
-    Progress, admits, history, inherits_time, is_agreed, link_at, link_time, needing, object, objects, spec, version,
-    why, written,
-};
-pub use read::{admits_time, history_before, object_at, objects_under, rules_of};
+pub use read::{Progress, admits, history, link_at, needing, object, objects, spec, version, why, written};
 #[doc(hidden)]
 pub use read::{block_and_rules, created_at, held_since, is_sealed, latest_rules};
+pub use read::{history_before, object_at, objects_under, rules_of};
 pub use rights::{delegates, is_signed_by_roots};
-#[doc(hidden)]
 #[doc(hidden)]
 pub use settle::settle;
 #[doc(hidden)]
 pub use stateful::Stateful;
-pub use vote::Objection;
 
 use crate::base::content::TenantSecret;
 use crate::base::declared::{Declarer, Edit, Needs, ObjectId, Objects, Others};
@@ -115,20 +96,20 @@ pub const MAX_WAIT_MS: u64 = 600_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// A timer tick of the register: this cloud may be due to write a block, or to cast a vote that it delayed. `at` is
-    /// the Raft leader's wall clock.
+    /// A timer tick of the register. `at` is the Raft leader's wall clock.
     Go { at: WallMillis },
     /// Adopts a version of the register rules: from this Raft entry on, this cloud votes on blocks of that version and
     /// executes them.
     Learn { rules: u32 },
     /// Writes a proposal for each of these object changes, or votes for another cloud's proposal of the same change.
     Move { at: WallMillis, wishes: Vec<motion::DesiredState> },
-    /// Agrees with other clouds' proposals whose timestamps are too far from this cloud's clock to vote on. For each
-    /// one, this cloud writes a proposal with the same object change and the same timestamp, which the other cloud can
-    /// then vote for.
+    /// Agrees with proposals whose dates are too far from this cloud's clock. Only the Raft logs of releases before
+    /// 0.6.0 hold this command.
     Answer { at: WallMillis, wishes: Vec<(WallMillis, motion::DesiredState)> },
     /// Stores an administrator's switch. Only the Raft logs of releases before 0.6.0 hold this command.
-    KeepSwitch(Box<switch::Switch>),
+    KeepSwitch(Box<Switch>),
+    /// Gives the ordering protocol an input that the Raft leader has admitted.
+    Order { at: WallMillis, input: Box<driver::Input> },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -226,7 +207,7 @@ pub fn own_tenants(fed: &FedId) -> [Tenant; 2] {
         max_pending,
     };
 
-    // This cloud does not vote automatically on events of the tenant that carries blocks: the register decides when to
-    // vote.
+    // This cloud does not vote automatically on events of the tenant that carries proposals: it votes only on the
+    // proposals that it wants.
     [tenant(SYSTEM, Confirm::Auto, false, MAX_WAITING), tenant(LINKS, Confirm::Manual, true, u64::MAX)]
 }

@@ -1,20 +1,14 @@
 //! A motion (proposal): a change to one object that the clouds make themselves. One cloud writes it as an event, and
-//! another votes for it only if it has independently computed the same operation. Once FINAL, it waits for a link like
-//! any change. No observation or decision therefore rests on one cloud, and the motion's certificate names the clouds
-//! that agreed.
-//!
-//! If a motion's date is far from a cloud's clock, either it was delayed or a clock is wrong, and only its writer can
-//! tell which. The receiving cloud does not vote for it. It **answers** with a motion of its own under the same date,
-//! and the first writer votes for that one if the date is recent by its own clock and it still wants the change.
+//! another votes for it only if it has independently computed the same operation. Once a quorum has voted, it waits for
+//! a link like any change. No observation or decision therefore rests on one cloud, and the motion's certificate names
+//! the clouds that agreed.
 
-use super::apply::{content, has_peer_rules, has_seal_rules, own};
+use super::apply::{age, content, has_peer_rules, has_seal_rules, own};
 use super::change::{Operation, key};
-use super::pace::age;
 use super::{LINKS, MOTIONS};
 use crate::base::canonical::canonicalise;
 use crate::base::content::Content;
 use crate::base::declared::ObjectId;
-use crate::base::genesis::CloudSet;
 use crate::base::ids::{CloudId, Hash};
 use crate::base::records::{Fatal, Records};
 use crate::base::table::{Prefix, Record, Table};
@@ -40,17 +34,12 @@ const MAX_WHY_CHARS: usize = 256;
 /// The maximum number of proposals of the same object change that a cloud votes for at once. Several can exist, because
 /// each cloud may have written its own.
 const MAX_ALIKE: usize = 4;
-/// The maximum number of stored proposals for one object change that a cloud reads when it looks for one that it has
-/// not yet agreed to.
-const MAX_ANSWERED: usize = 32;
 /// How long a cloud relies on its vote for another cloud's proposal, before it also writes its own.
 const RELY_MS: u64 = 2_000;
 
 /// The kinds of objects that one cloud computes and proposes, and another only verifies and agrees to, because no two
 /// clouds would compute the same bytes.
 pub const ADOPTED: [&str; 2] = ["cut", "receipt"];
-/// The kind of objects that two clouds write only while they do not reach the third.
-const FAILOVER: &str = "home";
 /// The maximum number of one cloud's latest proposals that [`proposals`] returns for another cloud to verify and agree
 /// to.
 const MAX_PROPOSALS: usize = 8;
@@ -185,57 +174,6 @@ impl DesiredState {
         Ok(false)
     }
 
-    /// Looks for a recently received proposal of this same object change, and that this cloud has not agreed to yet.
-    /// Returns that proposal's timestamp, under which this cloud can then write an equal proposal (`Command::Answer`).
-    pub fn unanswered(
-        &self,
-        ledger: &Ledger,
-        records: &dyn Records,
-        logged: Millis,
-    ) -> Result<Option<WallMillis>, Fatal> {
-        let Some((wanted, _)) = self.motion(WallMillis(0)).and_then(|motion| motion.row()) else { return Ok(None) };
-        let found = HEARD.starting(records, &wanted.0, None, MAX_ANSWERED)?;
-        if !has_peer_rules(records)? {
-            return self.unanswered_before_rules_11(ledger, records, logged, &found);
-        }
-
-        // Each peer has one candidate and the older goes first, so that a flood cannot take every turn.
-        let mut latest = of_peers(ledger, records, wanted, 1)?;
-        latest.sort_by_key(|heard| heard.since);
-
-        // A date is open unless this cloud has written, or voted for, an equal proposal under it.
-        for heard in latest.iter().filter(|heard| self.has_just_come(heard, logged)) {
-            let mut is_open = HEARD.get(records, &written_at(wanted, heard.at).0)?.is_none();
-            for dated in found.iter().map(|(_, it)| it).filter(|it| it.at == heard.at).chain([heard]) {
-                is_open = is_open && dated.lacks_own_vote(ledger, records)?;
-            }
-            if is_open {
-                return Ok(Some(heard.at));
-            }
-        }
-        Ok(None)
-    }
-
-    /// [`Self::unanswered`] under rules 10 and older, which have no index by voter: the newest open date among `found`.
-    fn unanswered_before_rules_11(
-        &self,
-        ledger: &Ledger,
-        records: &dyn Records,
-        logged: Millis,
-        found: &[(Vec<u8>, Heard)],
-    ) -> Result<Option<WallMillis>, Fatal> {
-        for dated in found.chunk_by(|(_, one), (_, other)| one.at == other.at) {
-            let mut is_open = dated.iter().any(|(_, heard)| self.has_just_come(heard, logged));
-            for (_, heard) in dated {
-                is_open = is_open && heard.lacks_own_vote(ledger, records)?;
-            }
-            if is_open {
-                return Ok(Some(dated[0].1.at));
-            }
-        }
-        Ok(None)
-    }
-
     fn has_just_come(&self, heard: &Heard, logged: Millis) -> bool {
         logged.0.saturating_sub(heard.since.0) <= self.fresh_ms
     }
@@ -309,34 +247,8 @@ fn relies_on(tx: &mut Tx<'_>, wish: &DesiredState, voted: Heard) -> Result<bool,
     Ok(true)
 }
 
-/// Agrees to other clouds' proposals without voting on them, because their timestamps are too far from this cloud's
-/// clock. For each one, writes a proposal with the same object change and the same timestamp, which the other cloud can
-/// vote for.
-pub(super) fn answer(tx: &mut Tx<'_>, at: WallMillis, wishes: &[(WallMillis, DesiredState)]) -> Result<(), Fatal> {
-    if !tx.ledger.may_vote() {
-        return Ok(());
-    }
-    for (date, wish) in wishes.iter().take(MAX_WISHES) {
-        // A proposal's id is the hash of its content. This proposal repeats another cloud's object change and
-        // timestamp, so its reason must differ to give it an id of its own.
-        let why = format!("{} agrees: {}", tx.ledger.me, wish.why);
-        let answer = DesiredState { why, ..wish.clone() };
-
-        // A Byzantine cloud could keep a vote under a later date, and complete its quorum on that day. So this cloud
-        // answers under its own date, which a correct cloud then answers in turn.
-        let is_ahead = date.0 > at.0.saturating_add(LIFE_MS) && !mutant!(FutureDateAnswered);
-        if is_ahead && has_seal_rules(tx.records)? {
-            write(tx, &answer, at, at)?;
-            note_written(tx, &answer, *date)?;
-        } else {
-            write(tx, &answer, *date, at)?;
-        }
-    }
-    Ok(())
-}
-
 /// Records that this cloud has written a proposal of this object change under this date, or has answered one.
-fn note_written(tx: &mut Tx<'_>, wish: &DesiredState, date: WallMillis) -> Result<(), Fatal> {
+pub(super) fn note_written(tx: &mut Tx<'_>, wish: &DesiredState, date: WallMillis) -> Result<(), Fatal> {
     let Some(motion) = wish.motion(date) else { return Ok(()) };
     let Some(content) = motion.content() else { return Ok(()) };
     let Some((wanted, _)) = motion.row() else { return Ok(()) };
@@ -418,8 +330,7 @@ pub(super) fn index_voters(tx: &mut Tx<'_>, is_far_behind: bool) -> Result<Vec<(
             continue;
         }
 
-        // A writer's claims, "A proposal": each voter has its own prefix, so one cloud's proposals cannot hide
-        // another's.
+        // Each voter has its own prefix, so one cloud's proposals cannot hide another's.
         let kind = Some(motion.operation.kind.clone()).filter(|kind| ADOPTED.contains(&kind.as_str()));
         for subject in motion.row().map(|(wanted, _)| wanted.to_string()).into_iter().chain(kind) {
             heard.store(tx, &heard.by_arrival(by_writer(&subject, Some(&voter))))?;
@@ -477,21 +388,10 @@ pub(super) fn held(tx: &Tx<'_>, id: &Hash) -> Result<Option<Motion>, Fatal> {
     Ok(content(tx, LINKS, &key(MOTIONS, id), None)?.and_then(|(content, _)| Motion::read(&content)))
 }
 
-/// The clouds that have voted for a proposal, if it is a failover.
-pub(super) fn failover_voters(tx: &Tx<'_>, id: &Hash) -> Result<Option<CloudSet>, Fatal> {
-    let is_failover = |motion: Motion| motion.operation.kind == FAILOVER && motion.operation.spec.is_some();
-    if !held(tx, id)?.is_some_and(is_failover) {
-        return Ok(None);
-    }
-
-    let Some(tag) = tx.ledger.tag(&own(LINKS), &key(MOTIONS, id)) else { return Ok(None) };
-    Ok(tx.record(&tag)?.map(|record| tx.ledger.genesis.set(record.votes.iter().map(|vote| &vote.cloud))))
-}
-
 /// From rules 12 on, whether this cloud knows that a quorum voted for a proposal, so that it may vote for a block that
 /// lists it. It cannot ask for FINAL: a Byzantine voter can show its audit to the block's writer alone.
 pub(super) fn has_quorum(tx: &Tx<'_>, id: &Hash) -> Result<bool, Fatal> {
-    if !has_seal_rules(tx.records)? || mutant!(ProposalMustBeFinal) {
+    if !has_seal_rules(tx.records)? {
         return Ok(false);
     }
 
@@ -521,8 +421,7 @@ pub(super) fn written_ago(tx: &Tx<'_>, motion: &Motion) -> Result<Option<u64>, F
     Ok(HEARD.get(tx.records, &written_at(wanted, motion.at).0)?.map(|heard| age(tx, heard.since)))
 }
 
-/// Whether a proposal is FINAL or SEALED. Only then does this cloud list it in a block (PROTOCOL.md section 18, "A
-/// proposal"); otherwise one cloud could change objects alone.
+/// Whether a proposal is FINAL or SEALED.
 pub(super) fn is_carried(tx: &Tx<'_>, id: &Hash) -> Result<bool, Fatal> {
     let Some(tag) = tx.ledger.tag(&own(LINKS), &key(MOTIONS, id)) else { return Ok(false) };
     let is_final = |level| matches!(level, Level::Final | Level::Sealed) || mutant!(MotionOfOneCloud);

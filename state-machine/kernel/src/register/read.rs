@@ -2,7 +2,7 @@
 
 use super::apply::own;
 use super::change::{self, Change};
-use super::link::{self, Block, Place};
+use super::link::{Block, Place};
 use super::motion::Motion;
 use super::objects::{
     LINKS, NEEDED, OBJECTS, OUTCOMES, Object, Outcome, UNDO, VERSIONS, key, key_of_link, key_of_need,
@@ -11,13 +11,11 @@ use super::{CHANGES, MOTIONS, Register, SECRETS, SYSTEM, accounts, rights};
 use crate::base::content::Content;
 use crate::base::declared::ObjectId;
 use crate::base::genesis::Genesis;
-use crate::base::ids::{CloudId, Hash, Tag};
+use crate::base::ids::Hash;
 use crate::base::records::{Fatal, Records};
 use crate::base::rejection::{Code, Rejection};
 use crate::base::signature::PublicKey;
 use crate::base::time::{Millis, WallMillis};
-use crate::base::transparency::{Audit, Verdict};
-use crate::finality::events::Level;
 use crate::finality::ledger::Ledger;
 
 /// The status of a change.
@@ -59,83 +57,6 @@ impl Register {
         }
 
         Ok((place == since).then_some(changed))
-    }
-
-    /// Whether this cloud has executed no block yet, or has heard of a higher one than it has executed.
-    pub fn may_be_behind(&self) -> bool {
-        self.recent.is_empty()
-            || self.is_far_behind()
-            || self.index.heard.keys().next_back() > Some(&self.head().place.number)
-    }
-
-    /// Whether this cloud may have executed more blocks before it was renewed than it has now (ordering.md, "Reads of
-    /// values").
-    pub fn may_have_forgotten(&self, ledger: &Ledger, records: &dyn Records) -> Result<bool, Fatal> {
-        if !ledger.may_vote() {
-            return Ok(true);
-        }
-
-        // A cloud that was never renewed has forgotten nothing. A block of the latest range is higher than any that it
-        // executed before a renewal.
-        let head = self.head().place.number;
-        let floor = ledger.cloud().renewals_floor();
-        if head >= floor || ledger.opening(&ledger.me).is_none_or(|opening| opening.number == 0) {
-            return Ok(false);
-        }
-
-        // Without the votes from before its renewal, this cloud cannot tell what was in force.
-        if ledger.lacks_history(records)? {
-            return Ok(true);
-        }
-
-        // The votes from before the renewal are back. If a later block was in force, a child of the head has a quorum
-        // among them.
-        let links = own(super::LINKS);
-        let bases = ((head >> 32)..(floor >> 32)).map(|renewals| head.max(renewals << 32));
-        for number in bases.flat_map(|base| base + 1..=base + ledger.limits.jump) {
-            let Some(tag) = ledger.tag(&links, &link::key(number)) else { return Ok(true) };
-            let Some(record) = ledger.seen(records, &tag)? else { continue };
-            for first in &record.votes {
-                let alike = record.votes.iter().filter(|it| it.vote.content == first.vote.content);
-                if ledger.genesis.is_quorum(ledger.genesis.set(alike.map(|it| &it.cloud))) {
-                    return Ok(true);
-                }
-            }
-        }
-
-        Ok(false)
-    }
-
-    /// The tags of the watched blocks on which a cloud may have shown a vote only to the third one, highest first. That
-    /// cloud may be locked on such a block, and then takes no block that does not extend it. The proposals and changes
-    /// of the next blocks follow, because a vote for a block can depend on the votes for those.
-    #[doc(hidden)]
-    pub fn wanted_testimony(&self, ledger: &Ledger, records: &dyn Records) -> Result<Vec<Tag>, Fatal> {
-        let unreadable = ledger.unreadable_audits(records)?;
-        if ledger.convicted_logs().next().is_none() && unreadable.is_empty() {
-            return Ok(Vec::new());
-        }
-
-        let mut tags = Vec::from_iter(self.index.heard.values().rev().copied());
-        let blocks = self.unexecuted_blocks(records)?;
-        for id in blocks.iter().flat_map(|(_, link)| &link.changes).filter(|id| !self.is_waiting(id)) {
-            tags.extend(ledger.tag(&own(super::LINKS), &change::key(MOTIONS, id)));
-            tags.extend(ledger.tag(&own(SYSTEM), &change::key(CHANGES, id)));
-        }
-
-        let mut wanted = Vec::new();
-        for tag in tags {
-            let Some(record) = ledger.record(records, &tag)? else { continue };
-            let is_heard = |(by, audit): &(&CloudId, &Audit)| {
-                let mut votes = record.votes.iter().filter(|vote| vote.epoch == audit.epoch);
-                votes.any(|vote| ledger.genesis.names(ledger.audited_by(vote)).any(|auditor| auditor == *by))
-            };
-            let may_be_unread = record.level < Level::Sealed && !unreadable.iter().all(is_heard);
-            if may_be_unread || ledger.lacks_testimony(&record, record.level) {
-                wanted.push(tag);
-            }
-        }
-        Ok(wanted)
     }
 
     /// The last executed block.
@@ -202,44 +123,6 @@ pub fn admits(
             refuse(Code::Forbidden, detail)
         }
     }
-}
-
-/// The timestamp in a block, if this event is a block; `None` for any other event.
-pub fn link_time(content: &Content) -> Option<WallMillis> {
-    Block::read(content).map(|(_, link)| link.time)
-}
-
-/// Whether a block has the same timestamp as its parent. A receiving cloud does not check such a timestamp against its
-/// own clock, because the writer may have had no choice: a block's time may not be earlier than its parent's
-/// (PROTOCOL.md section 18, "A block").
-pub fn inherits_time(records: &dyn Records, content: &Content) -> Result<bool, Fatal> {
-    let Some((_, link)) = Block::read(content) else { return Ok(false) };
-    Ok(LINKS.get(records, &key_of_link(&link.parent))?.is_some_and(|parent| parent.link.time == link.time))
-}
-
-/// Whether a block that is dated `time` is admitted while the wall clock shows `now`. It must not be more than five
-/// minutes ahead, or one cloud could move the register's time forward for good. That limit does not apply if the block
-/// has its parent's time, or if a quorum has voted for it: the clock may be wrong.
-pub fn admits_time(
-    ledger: &Ledger,
-    records: &dyn Records,
-    content: &Content,
-    (time, now): (WallMillis, WallMillis),
-) -> Result<bool, Fatal> {
-    const MAX_AHEAD_MS: u64 = 300_000;
-    Ok(time.0 <= now.0 + MAX_AHEAD_MS || inherits_time(records, content)? || is_agreed(ledger, records, content)?)
-}
-
-/// Whether a quorum voted for this block. An honest cloud has then checked the block's time, so this cloud accepts the
-/// block whatever its own clock says (PROTOCOL.md section 18, "A block").
-pub fn is_agreed(ledger: &Ledger, records: &dyn Records, content: &Content) -> Result<bool, Fatal> {
-    let Some(tenant) = ledger.tenant(&content.tenant) else { return Ok(false) };
-    let Some(tag) = ledger.tag(&content.tenant, &content.key) else { return Ok(false) };
-    let Some(record) = ledger.seen(records, &tag)? else { return Ok(false) };
-
-    let salted = tenant.secret.salted_content(&content.hash());
-    let votes = record.votes.iter().filter(|vote| vote.verdict() == Verdict::Confirm && vote.vote.content == salted);
-    Ok(ledger.genesis.is_quorum(ledger.genesis.set(votes.map(|vote| &vote.cloud))))
 }
 
 /// Whether the executed block at this height is sealed, so that it is never rolled back.

@@ -1,31 +1,10 @@
-//! Checks the first block after a restore. Its number and time decide whether invoices are held, so its writer must not
-//! choose them alone. Neither can fall in a later block.
-
-use super::link::{Block, Place};
-use super::rules;
-use crate::base::records::Fatal;
-use crate::base::rules::REISSUES_SINCE;
-use crate::base::time::{DAY_MS, WallMillis};
-use crate::finality::ledger::Tx;
+//! Tells from two block numbers whether a restore lies between them. That decides whether invoices are held.
 
 /// This many renewals count as a restore. With one, nothing is lost.
 const RESTORE_RENEWALS: u64 = 2;
 
-/// Whether a restore lies between two block numbers, whose upper halves count the renewals (ordering.md, "Byzantine and
-/// renewed clouds").
+/// Whether a restore lies between two block numbers, whose upper halves count the renewals (ordering.md, "Eras").
 #[doc(hidden)]
 pub fn lies_between(earlier: u64, later: u64) -> bool {
     later >> u32::BITS >= (earlier >> u32::BITS) + RESTORE_RENEWALS
-}
-
-/// Whether a child of `parent` must pass [`allows`], because this cloud knows of a restore since that block.
-pub(super) fn follows(tx: &Tx<'_>, parent: Place) -> Result<bool, Fatal> {
-    Ok(lies_between(parent.number, tx.ledger.cloud().renewals_floor()) && rules::learnt(tx.records)? >= REISSUES_SINCE)
-}
-
-/// Whether this cloud may vote for a block. `now` is its wall clock, if the current command carries that. Months become
-/// due at midnight, so it is enough to compare days.
-pub(super) fn allows(tx: &Tx<'_>, number: u64, link: &Block, now: Option<WallMillis>) -> Result<bool, Fatal> {
-    Ok(!follows(tx, link.parent)?
-        || (lies_between(link.parent.number, number) && now.is_some_and(|now| link.time.0 / DAY_MS >= now.0 / DAY_MS)))
 }

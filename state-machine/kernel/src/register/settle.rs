@@ -1,7 +1,8 @@
-//! The loop that follows every command: event levels and the register advance in turns, until neither changes.
+//! What follows every command: the levels of events are computed, and the register goes on.
 
-use super::round::Round;
-use super::{Effect, Fact, Kinds, Register};
+use super::advance::effect;
+use super::apply::has_terms;
+use super::{Changed, Effect, Fact, Kinds, Register, legacy};
 use crate::base::records::Fatal;
 use crate::base::time::WallMillis;
 use crate::domains::view::Facts;
@@ -17,28 +18,30 @@ pub fn settle(
     wall: Option<WallMillis>,
     facts: &mut dyn Facts<Fact>,
 ) -> Result<Vec<Effect>, Fatal> {
+    register.update_named_secrets(tx, kinds)?;
+    if !has_terms(tx.records)? {
+        return legacy::settle(register, tx, kinds, wall, facts);
+    }
+
+    register.notice(tx, kinds, &mut 0)?;
+    tx.settle()?;
+    register.take_votes(tx)?;
+
     // Most commands concern only users' events, and cost the register nothing more.
-    let mut round = Round::begin(register, tx, kinds, wall)?;
-    if round.is_idle() && !settle_levels(tx, &mut round)? {
+    if !register.has_work(tx) {
         return Ok(Vec::new());
     }
 
-    round.write_link(tx)?;
+    // Offers and their checks depend on the wall clock. The node answers a due time with a command that carries it.
+    let Some(wall) = wall else {
+        register.ask_for_step(tx);
+        return Ok(Vec::new());
+    };
 
-    // A vote can bring a block into force, and executing that block can allow the next vote.
-    loop {
-        round.vote(tx)?;
-        let has_proposal = settle_levels(tx, &mut round)?;
-        let has_advanced = round.execute(tx, facts)?;
-        if !has_advanced && !has_proposal {
-            return round.finish(tx, facts);
-        }
-    }
-}
+    let mut changed = Changed::new();
+    register.step(tx, kinds, wall, facts, &mut changed)?;
 
-/// Recomputes the levels of the events that got votes or audits. Returns whether a proposal became FINAL.
-fn settle_levels(tx: &mut Tx<'_>, round: &mut Round<'_>) -> Result<bool, Fatal> {
-    let from = tx.facts.len();
+    // Executing a proposal can cast a vote, and a conviction changes levels.
     tx.settle()?;
-    round.take_motions(tx, from)
+    changed.into_iter().map(|(id, why)| effect(tx, kinds, facts, id, &why)).collect()
 }

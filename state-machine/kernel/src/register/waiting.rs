@@ -1,11 +1,12 @@
-//! The changes and FINAL proposals that have not been executed. Every command reads those in memory, so from rules 11
+//! The changes and agreed proposals that have not been executed. Every command reads those in memory, so from rules 11
 //! on their number is bounded, and the ids of further ones are in a table. A cloud votes for and executes both alike,
 //! but puts only those in memory into its own blocks.
 
-use super::apply::{Register, Waiting, content, has_peer_rules};
+use super::apply::{Register, Waiting, content, has_peer_rules, has_secrets, has_terms, named_secrets};
 use super::change::{self, Change};
+use super::driver::votes;
 use super::objects::OUTCOMES;
-use super::{CHANGES, Kinds, MAX_WAITING, SYSTEM, motion, rules, secret_values};
+use super::{CHANGES, Kinds, MAX_WAITING, SYSTEM, VALIDATED_SINCE, motion, rules, secret_values};
 use crate::base::ids::{EventKey, Hash};
 use crate::base::records::{Fatal, Records};
 use crate::base::table::{Prefix, Record, Table};
@@ -24,6 +25,31 @@ struct Deferred(Hash);
 
 impl Record for Deferred {}
 
+const REPLAY: Table<Replay> = Table::new(Prefix::Replay);
+
+/// The row that counts the deferred changes. Its other fields belong to `legacy/replay.rs`, and are 0 from rules 13 on.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct Replay {
+    /// No lower block number is watched.
+    pub window_start: u64,
+    /// The number of pages of blocks that remain to be executed.
+    pub pages: u64,
+    /// The number of waiting changes that are not in memory.
+    pub deferred: usize,
+}
+
+impl Record for Replay {}
+
+impl Replay {
+    pub fn load(records: &dyn Records) -> Result<Self, Fatal> {
+        Ok(REPLAY.get(records, &[])?.unwrap_or_default())
+    }
+
+    pub fn store(&self, tx: &mut Tx<'_>) {
+        REPLAY.put(tx.records, &[], self);
+    }
+}
+
 impl Register {
     pub(super) fn take_change(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds, key: &EventKey) -> Result<(), Fatal> {
         let Some((content, _)) = content(tx, SYSTEM, key, None)? else { return Ok(()) };
@@ -36,13 +62,22 @@ impl Register {
         }
 
         secret_values::note(tx, kinds, &hash, &change)?;
-        self.index.has_work = true;
+        self.work.is_due = true;
         Ok(())
     }
 
-    /// Queues a proposal for the next block, if it is FINAL and has not been executed.
+    /// Queues a proposal for the next block, if a quorum has agreed to it.
     pub(super) fn take_motion(&mut self, tx: &mut Tx<'_>, id: Hash) -> Result<(), Fatal> {
-        if !motion::is_carried(tx, &id)? || OUTCOMES.get(tx.records, &id.0)?.is_some() || self.waits(tx.records, &id)? {
+        let is_agreed = match has_terms(tx.records)? {
+            true => votes::has_quorum(tx, &id, &[])?,
+            false => motion::is_carried(tx, &id)?,
+        };
+        if is_agreed { self.take_agreed_motion(tx, id) } else { Ok(()) }
+    }
+
+    /// Queues a proposal whose votes the caller has checked, unless it has been executed.
+    pub(super) fn take_agreed_motion(&mut self, tx: &mut Tx<'_>, id: Hash) -> Result<(), Fatal> {
+        if OUTCOMES.get(tx.records, &id.0)?.is_some() || self.waits(tx.records, &id)? {
             return Ok(());
         }
 
@@ -53,6 +88,31 @@ impl Register {
             self.waiting.insert(id, Waiting { since: tx.ledger.now(), bytes, secrets: Vec::new() });
         }
         Ok(())
+    }
+
+    /// Under newer rules, a waiting change may name secrets that this cloud could not parse before.
+    pub(super) fn update_named_secrets(&mut self, tx: &Tx<'_>, kinds: &dyn Kinds) -> Result<(), Fatal> {
+        if std::mem::take(&mut self.work.knows_more_kinds) {
+            let learnt = rules::learnt(tx.records)?;
+            for (change, waiting) in &mut self.waiting {
+                waiting.secrets = named_secrets(tx, kinds, change, learnt)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The waiting changes that may go into a block. No cloud votes for a block whose secrets it lacks, so since
+    /// version 5 of the register rules, a change with a missing secret is left out: it would hold up all other changes.
+    pub(super) fn listable(&self, tx: &Tx<'_>) -> Result<Vec<(&Hash, &Waiting)>, Fatal> {
+        let learnt = rules::learnt(tx.records)?;
+        let lists_all = learnt < VALIDATED_SINCE;
+        let mut listable = Vec::with_capacity(self.waiting.len());
+        for (change, waiting) in &self.waiting {
+            if lists_all || (has_secrets(tx, &waiting.secrets)? && secret_values::are_held(tx, change, learnt)?) {
+                listable.push((change, waiting));
+            }
+        }
+        Ok(listable)
     }
 
     /// Whether a change waits, in memory or in the table.
@@ -72,7 +132,7 @@ impl Register {
     /// Moves changes from the table into memory, as far as they have room.
     pub(super) fn take_deferred(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds) -> Result<(), Fatal> {
         let count = self.room().min(self.replay.deferred);
-        if count == 0 || self.replay.is_running() {
+        if count == 0 || self.replay.pages > 0 {
             return Ok(());
         }
 

@@ -1,67 +1,100 @@
-//! Read-only queries for the alerts about a register that makes no progress, or whose time is ahead. No vote depends on
-//! them.
+//! Read-only queries for the status, and for the alerts about a register that makes no progress or whose time is ahead.
+//! No decision depends on them.
 
-use super::apply::own;
-use super::{Register, SECRETS, SYSTEM, change, secret_values};
-use crate::base::genesis::CloudSet;
+use super::Register;
 use crate::base::ids::Hash;
 use crate::base::records::{Fatal, Records};
-use crate::base::time::WallMillis;
-use crate::base::transparency::Verdict;
+use crate::base::time::{Millis, WallMillis};
 use crate::finality::ledger::Ledger;
+use crate::ordering::{MAX_SKEW_MS, Stage, Term};
 use serde::{Deserialize, Serialize};
+use std::fmt;
 
 /// How far the register's time may be ahead of a clock before it counts as wrong. One cloud can advance it by five
 /// minutes.
 pub const MAX_TIME_AHEAD_MS: u64 = 3_600_000;
 
 /// How far the register has come in one cloud.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     /// The number of executed blocks.
     pub height: u64,
-    /// The number of the highest block for which the cloud holds the votes of a quorum, audited or not.
-    pub tip: u64,
-    /// The salted hash of that block, which tells the branches of a fork apart.
-    pub tip_hash: Option<Hash>,
-    /// The clouds that voted for a block above the last executed one.
-    pub voters: CloudSet,
+    /// The hash of the last one, which tells the branches of a fork apart.
+    pub hash: Hash,
+    pub term: Term,
+    /// Whether the cloud knows of a later block, or recovers and cannot tell yet.
+    pub is_behind: bool,
+}
+
+/// Why a cloud has not executed its next block.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Wait {
+    Recovery,
+    Signatures,
+    Blocks,
+    Secrets,
+    Offer,
+    Clock,
+    Check,
+    Accepts,
+}
+
+impl fmt::Display for Wait {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Recovery => "this cloud has lost its state, and needs the latest blocks of both other clouds",
+            Self::Signatures => "this cloud has not signed its part",
+            Self::Blocks => "this cloud is fetching earlier blocks",
+            Self::Secrets => "a secret that the change names has not reached this cloud, or its key no longer counts",
+            Self::Offer => "the leader has offered no block",
+            Self::Clock => "the leader's block is dated more than five minutes from this cloud's clock",
+            Self::Check => "this cloud lacks a part of the leader's block, or finds it invalid",
+            Self::Accepts => "no quorum has accepted the leader's block",
+        })
+    }
 }
 
 impl Register {
-    /// The oldest change or FINAL proposal that waits for a block, and for no secret.
-    pub fn longest_waiting(&self, ledger: &Ledger, records: &dyn Records) -> Result<Option<Hash>, Fatal> {
-        let mut all = Vec::from_iter(&self.waiting);
-        all.sort_by_key(|(_, waiting)| waiting.since);
-        'changes: for (id, waiting) in all {
-            let values = secret_values::awaited_by(records, id)?;
-            for key in waiting.secrets.iter().map(|secret| change::key(SECRETS, secret)).chain(values) {
-                if ledger.event(records, &own(SYSTEM), &key)?.is_none_or(|event| event.bodies.is_empty()) {
-                    continue 'changes;
-                }
-            }
-            return Ok(Some(*id));
-        }
-        Ok(None)
+    /// This cloud's term, unless the register is unused.
+    pub fn term(&self) -> Option<Term> {
+        self.driver.orderer.as_ref().map(|orderer| orderer.term())
     }
 
-    pub fn position(&self, ledger: &Ledger, records: &dyn Records) -> Result<Position, Fatal> {
+    pub fn position(&self) -> Position {
         let head = self.head();
-        let mut position = Position { height: head.results.height, tip: head.place.number, ..Position::default() };
-        for (number, tag) in self.index.heard.range(head.place.number..) {
-            let Some(record) = ledger.seen(records, tag)? else { continue };
-            let votes = || record.votes.iter().filter(|vote| vote.verdict() == Verdict::Confirm);
-            for content in votes().map(|it| it.vote.content) {
-                let voters = ledger.genesis.set(votes().filter(|it| it.vote.content == content).map(|it| &it.cloud));
-                if ledger.genesis.is_quorum(voters) {
-                    (position.tip, position.tip_hash) = (*number, Some(content));
-                }
-                if *number > head.place.number {
-                    position.voters = position.voters.union(voters);
-                }
-            }
+        Position {
+            height: head.results.height,
+            hash: head.place.link,
+            term: self.term().unwrap_or_default(),
+            is_behind: self.is_behind(),
         }
-        Ok(position)
+    }
+
+    /// The time at which the oldest waiting change or proposal arrived.
+    pub fn waiting_since(&self) -> Option<Millis> {
+        self.waiting.values().map(|waiting| waiting.since).min()
+    }
+
+    /// Why a change that waits now is not executed yet. `now` is the node's wall clock.
+    pub fn wait(&self, ledger: &Ledger, records: &dyn Records, now: WallMillis) -> Result<Wait, Fatal> {
+        let Some(orderer) = &self.driver.orderer else { return Ok(Wait::Offer) };
+        let time = self.last_link(records)?.map(|link| link.time);
+
+        Ok(match orderer.stage(self.executed_id(records)?) {
+            Stage::Signing => Wait::Signatures,
+            _ if self.is_fetching() => Wait::Blocks,
+            Stage::Recovering => Wait::Recovery,
+            Stage::Offering if !self.waiting.is_empty() && self.oldest_item(ledger, records)?.is_none() => {
+                Wait::Secrets
+            }
+            Stage::Offering => Wait::Offer,
+            Stage::Checking(offer) => {
+                let is_far = offer.header.time.0.abs_diff(now.0) > MAX_SKEW_MS;
+                let may_repeat = Some(offer.header.time) == time && offer.header.time > now;
+                if is_far && !may_repeat && !offer.items.is_empty() { Wait::Clock } else { Wait::Check }
+            }
+            Stage::Accepting => Wait::Accepts,
+        })
     }
 
     /// The register's time, if it is more than [`MAX_TIME_AHEAD_MS`] after `now`. No later block can have an earlier

@@ -152,8 +152,9 @@ impl Chain for MemoryChain {
         Ok(admissible == items.len() && items.len() <= MAX_ITEMS)
     }
 
-    fn store(&mut self, block: &Block) {
+    fn store(&mut self, block: &Block) -> Result<(), Fatal> {
         self.blocks.0.insert(block.id(), Rc::new(block.into()));
+        Ok(())
     }
 
     fn execute(&mut self, block: &BlockId) -> Result<(), Fatal> {

@@ -298,7 +298,9 @@ impl World {
         self.era.epochs[at] += 1;
 
         let signer = Signer { cloud: at, epoch: self.era.epochs[at], is_successor: Some(at) == self.setup.liar };
-        self.start(Orderer::start_recovering(at, self.era, self.now), MemoryChain::default(), signer)
+        let mut orderer = Orderer::start(at, self.era, BlockId::default(), self.now);
+        orderer.begin_recovery(self.era, self.now);
+        self.start(orderer, MemoryChain::default(), signer)
     }
 
     /// Tells a cloud of all renewals so far.

@@ -58,7 +58,9 @@ pub fn agree_on_cut(register: &mut Register) {
     let cut = propose(register, "aws", MAX_ADVANCE).cut().clone();
     for label in NAMES {
         vote(register, label, &cut);
-        register.clouds.exchange(&NAMES);
+        for to in NAMES.into_iter().filter(|to| *to != label) {
+            register.clouds.send_log(&id(label), label, to);
+        }
     }
     assert_eq!(at(register, "aws").0.register().waiting(), 1);
 }

@@ -238,7 +238,7 @@ fn rule_4_a_head_is_recent_or_at_its_limit() {
 #[test]
 fn rule_4_one_of_two_competing_cuts_comes_into_force_and_one_cloud_alone_makes_none() {
     let mut register = three();
-    let cuts = [("aws", 2), ("gcp", MAX_ADVANCE)].map(|(label, limit)| {
+    let cuts = [("aws", 1), ("gcp", MAX_ADVANCE)].map(|(label, limit)| {
         let cut = propose(&register, label, limit).cut().clone();
         vote(&mut register, label, &cut);
         cut
@@ -367,6 +367,7 @@ fn flow(register: &mut Register) {
         for (from, to) in [("aws", "azure"), ("azure", "aws")] {
             register.clouds.send_log(&id(from), from, to);
             register.clouds.send_rest(from, to);
+            register.clouds.send_message(from, to);
             register.pass(to, 300);
         }
     }

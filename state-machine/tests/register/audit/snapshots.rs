@@ -16,6 +16,8 @@ fn carry(register: &mut Register, number: u64, wanted: Option<&Snapshot>) -> Opt
     let replaces = register.object("aws", &id.kind, &id.name).map(|known| known.hash(&id));
     let spec = wanted.map(|wanted| json!(wanted).to_string().into_bytes());
     let wish = DesiredState { id, replaces, spec, why: String::new(), fresh_ms: 5_000 };
+    // A proposal that is repeated at the same time would be the same one.
+    register.clouds.passed += 1;
     for cloud in ["aws", "gcp"] {
         let (at, wishes) = (WallMillis(1_000_000 + register.clouds.passed), vec![wish.clone()]);
         register.clouds.must(cloud, Command::Register(register::Command::Move { at, wishes }));

@@ -32,11 +32,6 @@ fn assert_same_results(register: &mut Register) {
     assert_eq!(NAMES.map(|label| state(&register.clouds, label).register().stopped()), [None; 3]);
 }
 
-/// gcp shows aws votes on the first block numbers of its successor's range.
-fn vote_ahead(register: &mut Register, count: u64) {
-    vote_on(register, FIRST..FIRST + count, &["aws"]);
-}
-
 fn vote_on(register: &mut Register, numbers: std::ops::Range<u64>, shown_to: &[&str]) {
     let (clouds, links) = (&mut register.clouds, TenantId::new(register::LINKS).unwrap());
     let tag = |number| state(clouds, "gcp").tag(&links, &register::link::key(number)).unwrap();
@@ -63,26 +58,6 @@ fn one_clouds_vote_on_the_last_allowed_block_number_stops_the_register_only_befo
         assert_eq!(register.refusal("azure", &waiting), None);
         change(&mut register, &PEERS, "fay");
     }
-}
-
-#[test]
-fn the_successor_and_one_peer_skip_the_block_numbers_on_which_the_predecessor_voted_ahead() {
-    for labels in [["gcp", "azure"], ["aws", "gcp"]] {
-        let mut register = Register::default();
-        vote_ahead(&mut register, 5);
-        replace_in(&mut register, "gcp");
-        assert_eq!(change(&mut register, &labels, "eve"), FIRST + 5);
-        assert_same_results(&mut register);
-    }
-}
-
-#[test]
-fn the_peers_go_on_if_the_predecessor_voted_on_more_block_numbers_than_can_be_skipped() {
-    let mut register = Register::default();
-    vote_ahead(&mut register, 300);
-    replace_in(&mut register, "gcp");
-    assert!((FIRST..FIRST + 300).contains(&change(&mut register, &["gcp", "aws", "azure"], "eve")));
-    assert_same_results(&mut register);
 }
 
 #[test]
@@ -173,9 +148,13 @@ fn a_change_that_root_keys_signed_is_executed_under_the_keys_at_its_height() {
         let message = change.root_message(&register.clouds.fed);
         change.roots =
             PEERS.map(id).map(|cloud| RootSignature { signature: roots[&cloud].sign(&message), cloud }).into();
-        let change = register.submit("aws", "stranger", &change);
+        register.submit("aws", "stranger", &change);
+        register.clouds.exchange(&NAMES);
+
+        // No block lists a change that nobody may sign, so that one expires.
+        register.pass("aws", register::MAX_WAIT_MS);
         register.settle(&NAMES);
-        register.refusal("gcp", &change).is_none()
+        register.object("gcp", "account", account).is_some()
     };
     register.clouds.replace_root_key("aws");
     let (new, update) = (register.clouds.roots.clone(), json!(register.clouds.chain.updates()[0]));

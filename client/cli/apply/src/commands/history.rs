@@ -4,7 +4,7 @@ use super::get::{by, why};
 use crate::declared::plan::row_of;
 use crate::declared::read::Read;
 use crate::declared::{Cluster, never_declared};
-use clap::Args;
+use clap::{ArgGroup, Args};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use tercet::exports::Proof;
@@ -21,15 +21,17 @@ use tercet_core::services::kind::ROLLOUT;
 use tercet_core::services::rollout::{RevisionRef, RolloutSpec};
 
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:
+#[command(group = ArgGroup::new("proofs").multiple(true), after_help = "Examples:
   tercet history tenant shop
   tercet history account ann --limit 5
   tercet history value shop/flags --before 2000
   tercet history role primary --tenant shop
   tercet history administrators -o json
   tercet history placement shop/checkout --certificate placed.cert
+  tercet history administrators --of-version 2 --position admins.position
 
-Each version names its change, which is an event. Its certificate proves to a third party which account, or which clouds, made it.")]
+Each version names its change, which is an event. Its certificate proves to a third party which account, or which clouds, made it.
+The proof of its position shows where it stands among all changes. Check either file with `tercet verify`.")]
 pub struct History {
     /// tenant, account, role, agent, administrators, ...
     #[arg(value_name = "KIND")]
@@ -41,13 +43,16 @@ pub struct History {
     #[arg(long, value_name = "N", default_value_t = DEFAULT_OBJECTS)]
     limit: usize,
     /// Show only the versions below this one
-    #[arg(long, value_name = "VERSION", value_parser = clap::value_parser!(u64).range(2..), conflicts_with = "certificate")]
+    #[arg(long, value_name = "VERSION", value_parser = clap::value_parser!(u64).range(2..), conflicts_with = "proofs")]
     before: Option<u64>,
     /// Write the certificate of the latest version's change to this file
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", group = "proofs")]
     certificate: Option<PathBuf>,
-    /// Write the certificate of this version instead
-    #[arg(long, value_name = "N", requires = "certificate")]
+    /// Write the proof of that change's sealed position to this file
+    #[arg(long, value_name = "FILE", group = "proofs")]
+    position: Option<PathBuf>,
+    /// Write the certificate or the proof of this version instead
+    #[arg(long, value_name = "N", requires = "proofs")]
     of_version: Option<u64>,
 }
 
@@ -57,9 +62,10 @@ pub async fn run(globals: &Globals, command: &History) -> Result<(), Failure> {
     // One extra version is fetched, to compute the changes of the oldest version shown.
     let limit = command.limit.max(1);
     let asked = limit.saturating_add(1);
+    let wants_proof = command.certificate.is_some() || command.position.is_some();
     let read = async |before: Option<u64>, asked: usize| {
         let agreed = async { Ok(cluster.client.agreed_history_before(&id, before, asked).await?.into_inner()) };
-        match command.certificate.is_some() && globals.cloud.is_none() {
+        match wants_proof && globals.cloud.is_none() {
             // One cloud could name another change, whose certificate is valid too.
             true => Ok(Read::Agreed(agreed.await?)),
             false => cluster.read(agreed, async |cloud| cloud.object_history_before(&id, before, asked).await).await,
@@ -67,7 +73,7 @@ pub async fn run(globals: &Globals, command: &History) -> Result<(), Failure> {
     };
     let versions = read(command.before, asked).await?;
     let versions = versions.try_map(|all| if all.is_empty() { Err(never_declared(&id)) } else { Ok(all) })?;
-    if let Some(out) = &command.certificate {
+    if wants_proof {
         let named = match command.of_version {
             Some(version) => Some(read(version.checked_add(1), 1).await?),
             None => None,
@@ -81,8 +87,14 @@ pub async fn run(globals: &Globals, command: &History) -> Result<(), Failure> {
         let wanted = versions.iter().find(|object| command.of_version.is_none_or(|version| version == object.version));
         let wanted = wanted.ok_or_else(|| Failure::usage(format!("{id} has no such version; check --of-version")))?;
         let (tenant, source) = if by(wanted) == motion::BY { (LINKS, MOTIONS) } else { (SYSTEM, CHANGES) };
-        let proof = Proof::Certificate(&tenant.parse()?, &change::key(source, &wanted.change));
-        output::file(out, &fetch_proof(globals, &cluster.context, &cluster.client, &globals.reading(), proof).await?)?;
+        let (tenant, key) = (tenant.parse()?, change::key(source, &wanted.change));
+
+        let certificate = command.certificate.as_ref().map(|out| (out, Proof::Certificate(&tenant, &key)));
+        let position = command.position.as_ref().map(|out| (out, Proof::Position(&wanted.change)));
+        for (out, proof) in certificate.into_iter().chain(position) {
+            let bytes = fetch_proof(globals, &cluster.context, &cluster.client, &globals.reading(), proof).await?;
+            output::file(out, &bytes)?;
+        }
     }
     if globals.is_json() {
         let shown = versions.try_map(|all| Ok(json!({ "objects": &all[..all.len().min(limit)] })))?;

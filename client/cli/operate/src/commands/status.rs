@@ -1,5 +1,7 @@
 //! `tercet status`: the state of each cloud, one sentence on what that means for events, then warnings, nodes and alerts.
 
+mod register;
+
 use crate::doctor::named;
 use clap::Args;
 use serde::Serialize;
@@ -314,6 +316,7 @@ fn draw(
             out.push_str(&format!("{}\n", paint(Colour::Yellow, &text)));
         }
     }
+    out.push_str(&register::lines(status, details));
     if !status.counts.is_empty() {
         let counts = status.counts.iter().map(|(name, count)| format!("{name} {}", grouped(*count)));
         out.push_str(&counts.collect::<Vec<_>>().join("   "));

@@ -17,12 +17,14 @@ from .bundles import certificate_in, verify_bundle
 from .certificates import read_certificate, verify_certificate
 from .confirmers import verify_decisions
 from .encoding import Refused, read_json
+from .positions import verify_position
 from .trust import Trust
 
 __all__ = [
     "Audited",
     "Certified",
     "Outcome",
+    "Position",
     "Refused",
     "SignedDecision",
     "Trust",
@@ -30,6 +32,7 @@ __all__ = [
     "certificate",
     "decisions",
     "load_trust",
+    "position",
 ]
 
 
@@ -93,6 +96,21 @@ class Outcome:
     ignored: int
 
 
+@dataclass(frozen=True)
+class Position:
+    """Where a change stands in the register. It may have been refused there. `change` is its JSON, and `id` the hash.
+
+    `index` counts from 0 within the block at `height`. `time` is that block's, in Unix milliseconds.
+    """
+
+    id: str
+    change: str
+    height: int
+    index: int
+    time: int
+    sealed_by: list[str]
+
+
 def load_trust(path: str | os.PathLike[str]) -> Trust:
     """Reads a cluster's `trust.json`. Raises `Refused` if it is malformed or a signature in it is wrong."""
     return Trust(read_json(Path(path).read_text(encoding="utf-8-sig", errors="replace")))
@@ -120,6 +138,12 @@ def bundle(data: bytes, trust: Trust) -> Audited:
     row = bytes.fromhex(proven["row"]) if "row" in proven else None
     event = certificate(certificate_in(data), trust) if row is None else None
     return Audited(proven["kind"], event, proven.get("position"), row, proven["digest"])
+
+
+def position(data: bytes, trust: Trust) -> Position:
+    """Verifies a file of `tercet history --position`, or raises `Refused`."""
+    it = verify_position(data, trust)
+    return Position(it["id"], it["change"], it["height"], it["index"], it["time"], it["sealedBy"])
 
 
 def decisions(data: bytes, trust: Trust, confirmers: Iterable[tuple[str, str]]) -> Outcome:

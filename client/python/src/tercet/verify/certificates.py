@@ -1,10 +1,10 @@
-"""Certificates of events and of changes."""
+"""Certificates of events."""
 
 from __future__ import annotations
 
 import re
 
-from .encoding import Reader, Record, check_key, check_name, domain, lp, read_json, require, sha256, u32, u64
+from .encoding import Reader, Record, check_key, check_name, domain, lp, require, sha256, u32, u64
 from .logs import Note, read_leaf
 from .merkle import leaf_hash, root_from_inclusion
 from .trust import Trust
@@ -122,22 +122,3 @@ def verify_certificate(data: bytes, trust: Trust) -> Record:
             require(found == root, "the vote of {} is not in a checkpoint of {} leaves".format(vote["cloud"], size))
     require(level == proven, f"it says {level} and proves {proven}")
     return {"level": level, "contentHash": plain.hex(), "hash": full.hex(), "voters": voted, "auditors": noted}
-
-
-def verify_change(change: bytes, link: bytes, trust: Trust) -> Record:
-    """The certificate of a change or a motion, and that of a link which names it."""
-    said = []
-    made = (
-        ("system-links", "/motions") if read_certificate(change)[1]["key"][0] == "/motions" else ("system", "/changes")
-    )
-    for data, tenant, source in ((change, *made), (link, "system-links", "/register")):
-        verify_certificate(data, trust)
-        content = read_certificate(data)[1]
-        require(
-            (content["tenant"], content["key"][0]) == (tenant, source),
-            f"a certificate is not of {tenant} {source}",
-        )
-        said.append((content["key"][1], read_json(content["payload"].decode())))
-    (name, wanted), (_, place) = said
-    require(name in place["changes"], "the link names other changes")
-    return {"id": name, "change": wanted, "height": place["height"], "time": place["time"]}

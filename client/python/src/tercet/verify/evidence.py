@@ -6,6 +6,7 @@ from .encoding import Reader, Record, check_name, require, sha256
 from .grants import read_lease_vote
 from .logs import Head, Note, read_leaf
 from .merkle import leaf_hash, root_from_inclusion
+from .ordering import read_block_statement
 from .trust import Trust
 
 
@@ -27,19 +28,31 @@ def grew(note: Note, before: Note) -> bool:
     return audited and closed and more((note.size, note.root), (before.size, before.root))
 
 
-def accused(cloud: str, epochs: list[bytes], trust: Trust) -> Record:
-    """Both parts must be from between the same two replacements. Says so if they accuse only a predecessor."""
+def verify_evidence(data: bytes, trust: Trust) -> Record:
+    """Says so if the evidence accuses only a predecessor."""
+    kind, cloud, epochs = convict(data, trust)
+    replaced = {"replaced": True} if trust.replacements_since(cloud, epochs[0]) else {}
+    return {"kind": kind, "cloud": cloud, **replaced, "id": sha256(data).hex()}
+
+
+def convict(data: bytes, trust: Trust) -> tuple[str, str, list[bytes]]:
+    """The kind of the proven lie, the cloud, and the epochs in which it signed the two parts."""
+    r = Reader(data, b"evidence")
+    cloud, number = check_name(r.text(32), 32), r.u8()
+    require(1 <= number <= 6, "no evidence has this kind")
+    if number == 5:
+        kind, epochs = "double-lease-vote", verify_double_lease_vote(r, cloud, trust)
+    elif number == 6:
+        kind, epochs = "double-block", verify_double_block(r, cloud, trust)
+    else:
+        kind, epochs = verify_logs(r, cloud, number, trust)
+
     since = {trust.replacements_since(cloud, epoch) for epoch in epochs}
     require(len(since) == 1, "the cloud was replaced between the two parts")
-    return {"cloud": cloud} if since == {0} else {"cloud": cloud, "replaced": True}
+    return kind, cloud, epochs
 
 
-def verify_evidence(data: bytes, trust: Trust) -> Record:
-    r = Reader(data, b"evidence")
-    cloud, kind = check_name(r.text(32), 32), r.u8()
-    require(kind in (1, 2, 3, 4, 5), "no evidence has this kind")
-    if kind == 5:
-        return dict(verify_double_lease_vote(r, cloud, trust), id=sha256(data).hex())
+def verify_logs(r: Reader, cloud: str, kind: int, trust: Trust) -> tuple[str, list[bytes]]:
     if kind in (2, 4):
         texts = [r.text(65536), r.text(65536)]
         notes, order = [Note(text) for text in texts], [text.encode() for text in texts]
@@ -52,31 +65,31 @@ def verify_evidence(data: bytes, trust: Trust) -> Record:
         note.verify(trust)
         require(note.cloud == cloud, "a note is of another cloud")
     same_log = notes[0].origin == notes[1].origin
-    proven = dict(accused(cloud, [note.epoch for note in notes], trust), id=sha256(data).hex())
+    epochs = [note.epoch for note in notes]
     if kind == 2:
         require(same_log and notes[0].size == notes[1].size and notes[0].root != notes[1].root, "no fork at a size")
-        return {"kind": "fork-at-size", **proven}
+        return "fork-at-size", epochs
     if kind == 4:
         require(
             same_log and not (notes[0].size == notes[1].size and notes[0].root != notes[1].root), "a fork at a size"
         )
         require(not grew(notes[0], notes[1]) and not grew(notes[1], notes[0]), "one note grew from the other")
-        return {"kind": "diverging-notes", **proven}
+        return "diverging-notes", epochs
     for part in parts:
         root = root_from_inclusion(leaf_hash(part["leaf"]["bytes"]), part["index"], part["note"].size, part["path"])
         require(root == part["note"].root, "a leaf is not in the log that its note signs")
     leaves, same_place = [part["leaf"] for part in parts], same_log and parts[0]["index"] == parts[1]["index"]
     if kind == 3:
         require(same_place and leaves[0]["bytes"] != leaves[1]["bytes"], "no fork at an index")
-        return {"kind": "fork-at-index", **proven}
+        return "fork-at-index", epochs
     require(not same_place and all(leaf["kind"] == "vote" for leaf in leaves), "not two votes at two places")
     require(leaves[0]["tag"] == leaves[1]["tag"], "the votes are for different events")
     answers = [(leaf["verdict"], leaf["content"]) for leaf in leaves]
     require(answers[0] != answers[1], "the votes say the same")
-    return {"kind": "double-vote", **proven}
+    return "double-vote", epochs
 
 
-def verify_double_lease_vote(r: Reader, cloud: str, trust: Trust) -> Record:
+def verify_double_lease_vote(r: Reader, cloud: str, trust: Trust) -> list[bytes]:
     (first, epoch, claim, one), (second, other_epoch, other, two) = read_lease_vote(r, trust), read_lease_vote(r, trust)
     r.finish()
     require(one < two, "the parts are not in order")
@@ -87,4 +100,15 @@ def verify_double_lease_vote(r: Reader, cloud: str, trust: Trust) -> Record:
 
     require(key(claim) == key(other), "the votes have different keys")
     require(claim != other, "the votes say the same")
-    return {"kind": "double-lease-vote", **accused(cloud, [epoch, other_epoch], trust)}
+    return [epoch, other_epoch]
+
+
+def verify_double_block(r: Reader, cloud: str, trust: Trust) -> list[bytes]:
+    one, two = read_block_statement(r, trust), read_block_statement(r, trust)
+    r.finish()
+    require(one.data < two.data, "the parts are not in order")
+    require(one.cloud == two.cloud == cloud and one.epoch == two.epoch, "the statements are not of one epoch")
+
+    places = {(it.kind, it.block.term, it.block.height) for it in (one, two)}
+    require(len(places) == 1 and one.block.hash != two.block.hash, "the statements do not contradict each other")
+    return [one.epoch]

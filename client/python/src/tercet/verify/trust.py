@@ -101,7 +101,7 @@ class Trust:
         for name in names:
             self.genesis += lp(name.encode()) + u32(self.weights[name]) + self.root_keys[name]
         self.fed = sha256(self.genesis)
-        self.serial, self.latest = 0, self.fed
+        self.serial, self.latest, self.bundle = 0, self.fed, bundle
         # By cloud: its replaced root keys, the hashes that stay valid under them, and its successors' first epochs.
         self.old_keys: dict[str, list[bytes]] = {name: [] for name in names}
         self.kept: dict[str, list[str]] = {name: [] for name in names}
@@ -119,6 +119,12 @@ class Trust:
             epoch, keys = self.open(opening)
             self.epochs[(opening["cloud"], epoch)] = (opening["number"], opening["threshold"], keys)
         self.sets = [(it["cloud"], it["epoch"], it["threshold"], self.open(it)[1]) for it in sets or []]
+
+    def as_of(self, serial: int) -> Trust:
+        """The root keys after the update with this serial, without any epoch."""
+        require(serial <= self.serial, "the trust bundle lacks a root update")
+        updates = {"version": 3, "root_updates": self.bundle["root_updates"][:serial]} if serial else {"version": 1}
+        return Trust({"genesis": self.bundle["genesis"], "openings": [], **updates})
 
     def update_bytes(self, update: Record) -> bytes:
         out = domain(b"root-update") + self.fed + u32(update["serial"]) + bytes.fromhex(update["previous"])

@@ -53,6 +53,7 @@ fn meaning(kind: &str) -> &'static str {
         "fork-at-size" | "diverging-notes" => "It signed two versions of its log that contradict each other.",
         "fork-at-index" => "It signed two different entries for one place in its log.",
         "double-lease-vote" => "It voted for two holders of one role at once.",
+        "double-block" => "It signed two different blocks for one place in the register.",
         _ => "It signed statements that contradict each other.",
     }
 }

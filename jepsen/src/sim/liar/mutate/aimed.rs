@@ -1,5 +1,5 @@
 //! The liar of the search (`jepsen/search`), with its root key, on the simulated network. Its node only keeps the
-//! connections and relays; the log, the checkpoints and the keys that it shows are the liar's.
+//! connections and relays; the log, the checkpoints, the statements and the keys that it shows are the liar's.
 
 use super::{Message, Mutator, Stream};
 use crate::sim::cluster::{CLOUDS, Cluster};
@@ -73,7 +73,10 @@ impl Mutator {
             let openings = face.keys.iter().map(|keys| keys.id(&hands.fed)).collect();
             let evidence = face.evidence.iter().map(|(evidence, _)| evidence.id()).collect();
             let news = Message::Reply(Reply::News { openings, evidence }).encode();
-            self.lanes.get(&(side, false)).and_then(|lane| cluster.network.inject(lane, Duration::ZERO, news));
+            let orders = face.orders.message.clone().map(|it| Message::Reply(Reply::Register(it.into())).encode());
+            for frame in [news].into_iter().chain(orders) {
+                self.lanes.get(&(side, false)).and_then(|lane| cluster.network.inject(lane, Duration::ZERO, frame));
+            }
         }
         let code = step.code();
         cluster.trace.note(|| format!("{} lies: {code}", hands.cloud));
@@ -109,6 +112,7 @@ impl Mutator {
                     _ => return None,
                 }
             }
+            Message::Reply(Reply::Register(orders)) => **orders = face.orders.message.clone().unwrap_or_default(),
             Message::Extension(Extension::Response { id, body }) => {
                 self.requests.remove(&(lane.connection, *id)).filter(|topic| topic == "epochs/approval")?;
                 *body = Some(codec::encode(&face.approval).into());

@@ -1,4 +1,4 @@
-//! Decides which messages the liar changes, signs the checkpoints in them again, and counts the changes.
+//! Decides which messages the liar changes, signs the checkpoints and statements in them again, and counts the changes.
 
 use super::super::tamper::Hands;
 use super::fields::change;
@@ -8,6 +8,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::collections::BTreeMap;
+use tercet_core::ordering::{Block, Report, Statement};
+use tercet_core::register::driver::Message;
 use tercet_core::transparency::SignedNote;
 
 /// One message of a type in so many is changed. Each seed draws a rate for each type, or leaves the type alone.
@@ -80,14 +82,37 @@ impl Forger {
         if self.wants(kind) { self.change(kind, &value, to).unwrap_or(value) } else { value }
     }
 
-    /// Replaces the signatures of the liar's checkpoints. Changes to the list of signers stay.
+    /// Replaces the signatures of the liar's checkpoints and statements. Changes to the list of signers stay.
     fn sign(&self, message: &mut Value) {
+        if let Some(json) = message.get_mut("Register")
+            && let Some(mut orders) = from_json::<Message>(json)
+        {
+            self.sign_statements(&mut orders.report);
+            *json = to_json(&orders).unwrap_or_default();
+        }
+
         for json in notes(message, self.hands.cloud.as_str()).into_iter().take(MAX_SIGNED) {
             let Some(mut note) = from_json::<SignedNote>(json) else { continue };
             for signed in note.signatures.iter_mut().take(MAX_SIGNED) {
                 signed.signature = note.body.sign(&signed.node, &self.hands.key(&signed.node)).signature;
             }
             json["signatures"] = to_json(&note.signatures).unwrap_or_default();
+        }
+    }
+
+    /// Signs the liar's own statements again, and makes those about its offer name the changed block.
+    fn sign_statements(&self, report: &mut Report) {
+        let hands = &self.hands;
+        let offer = report.offer.as_ref().map(Block::id);
+        for signed in report.statements.iter_mut().filter(|it| it.signers.cloud == hands.cloud).take(MAX_SIGNED) {
+            if let Statement::Offer(block) | Statement::Accept(block) = &mut signed.statement {
+                *block = offer.filter(|offer| offer.rank == block.rank).unwrap_or(*block);
+            }
+
+            let message = signed.statement.bytes(&hands.fed, &hands.cloud, &signed.epoch);
+            for (node, signature) in signed.signatures.iter_mut().take(MAX_SIGNED) {
+                *signature = hands.key(node).sign(&message);
+            }
         }
     }
 }

@@ -96,15 +96,16 @@ impl ForgedLog {
         Ok(())
     }
 
-    /// Appends a series of blocks on the latest block in `view`, of other events, or of leaves.
+    /// Appends a series of legacy blocks on the latest block in `view`, of other events, or of leaves.
     pub fn invent(&mut self, forger: &mut Forger, view: &View<'_>) -> Option<()> {
         if self.branch.size() > MAX_LEAVES || self.bytes > MAX_BYTES {
             return None;
         }
         let random = &mut forger.hands.random;
         let count = *random.choose(&EVENT_SERIES);
-        if let Some(source) = [REGISTER, REGISTER, REGISTER, MOTIONS, MOTIONS, CHANGES].get(random.below(8)) {
-            let mut body = self.samples.get(*source)?.clone();
+        if let Some(source) = [REGISTER, MOTIONS, MOTIONS, CHANGES].get(random.below(6)) {
+            // No cloud writes legacy blocks any more. They belong to the tenant of the proposals.
+            let mut body = self.samples.get(if *source == REGISTER { MOTIONS } else { source })?.clone();
             body.envelope.origin_cloud = forger.hands.cloud.clone();
             if *source == REGISTER {
                 body.content = self.next_block(view, &body.content)?;

@@ -390,7 +390,7 @@ impl Tamper for Mutator {
         frames.into_iter().map(|frame| (later, frame)).collect()
     }
 
-    /// The node must not learn of the forged log or of a conviction, because it would stop signing.
+    /// The node must not learn of the forged log, of forged statements or of a conviction, because it would stop signing.
     fn hears(&mut self, lane: &Lane, frame: Bytes) -> Bytes {
         let Some(mut message) = Message::decode(lane, &frame) else { return frame };
         let (from, own, connection) = (self.receiver(&lane.from), &self.forger.hands.cloud, lane.connection);
@@ -418,7 +418,16 @@ impl Tamper for Mutator {
             Message::Reply(Reply::Answer { answer: Answer::Openings(keys), .. }) if self.aimed.is_some() => {
                 keys.retain(|keys| keys.cloud != *own);
             }
-            Message::Reply(Reply::Welcome { evidence, .. } | Reply::News { evidence, .. }) => evidence.clear(),
+            Message::Reply(Reply::Welcome { evidence, statements, .. }) => {
+                (*evidence, *statements) = Default::default()
+            }
+            Message::Reply(Reply::News { evidence, .. }) => evidence.clear(),
+            Message::Reply(Reply::Register(orders)) => {
+                let Some(node) = self.node() else { return frame };
+                let _ = node.core.replica.read(|view| {
+                    Ok(orders.report.statements.retain(|it| !view.state.register().has_forgotten(view.state, it)))
+                });
+            }
             Message::Request(Request::Hello { .. }) => {}
             _ => return frame,
         }

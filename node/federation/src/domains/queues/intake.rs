@@ -143,8 +143,8 @@ async fn is_level_with(shared: &Shared, cloud: &CloudId) -> Result<bool, Fatal> 
     let theirs = shared.request(cloud, AskPosition, PROBE_TIMEOUT).await.flatten();
 
     shared.replica.read(|View { state, records, .. }| {
-        let ours = state.register().position(state, records)?;
-        let is_same = |it: Position| (it.height, it.tip, it.tip_hash) == (ours.height, ours.tip, ours.tip_hash);
-        Ok(theirs.is_some_and(is_same) && state.register().longest_waiting(state, records)?.is_none())
+        let ours = state.register().position();
+        let is_same = |it: Position| it.hash == ours.hash && !it.is_behind && !ours.is_behind;
+        Ok(theirs.is_some_and(is_same) && state.register().oldest_item(state, records)?.is_none())
     })
 }

@@ -90,7 +90,7 @@ pub(in crate::peers) async fn watch(shared: &Shared) {
 impl Goal {
     fn lag(&mut self, view: &View<'_>) -> Result<Option<Lag>, Fatal> {
         let View { state, records, .. } = *view;
-        let (done, agreed) = (state.register().head().results.height, state.register().agreed_height(state, records)?);
+        let (done, agreed) = (state.register().head().results.height, state.register().agreed_height());
         let blocks = Lag { step: Step::Blocks, done, left: agreed.saturating_sub(done) };
         let (logs, is_behind) =
             (unread_logs(view)?, state.register().is_far_behind() || blocks.left > BLOCKS_IN_FLIGHT);

@@ -15,6 +15,7 @@ use tercet_api::reason::Reason;
 use tercet_core::epochs::{MAX_SIGNER_SETS, Opening};
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::mutant;
+use tercet_core::ordering::Signed;
 use tercet_core::records::Fatal;
 use tercet_core::transparency::SignedNote;
 use tercetd_host::mutex::lock;
@@ -95,6 +96,8 @@ pub(in crate::peers) struct Peer {
     pub vouches: bool,
     /// A valid note of this cloud's log that this peer showed, and that has not been found in the local log yet.
     pub shown: Option<SignedNote>,
+    /// A valid statement of this cloud that this peer showed, and that the local state has not recorded yet.
+    pub shown_statement: Option<Signed>,
     pub refusal: Option<String>,
     /// Why this cloud does not sign yet, if that depends on this peer (`restart.rs`, `restore.rs`).
     pub withheld: Option<(Reason, String)>,
@@ -298,9 +301,9 @@ impl PeerStatus {
             && (self.all_answered() || lock(&self.peers).values().any(|peer| peer.vouches))
     }
 
-    /// Whether another cloud has shown a note that this cloud signed and that the local state lacks.
+    /// Whether another cloud has shown a note or a statement that this cloud signed and that the local state lacks.
     pub fn is_outdated(&self, shared: &Shared) -> Result<bool, Fatal> {
-        Ok(self.judged(shared)?.iter().any(|(_, _, refusal)| refusal.is_some()))
+        Ok(self.judged(shared)?.iter().any(|judged| judged.refusal.is_some()))
     }
 
     /// Resets the connections and refusals when this node stops leading. Only the leader decides whether the cloud may
@@ -356,6 +359,17 @@ impl PeerStatus {
         true
     }
 
+    /// Records a statement about the register that this cloud has signed and forgotten, if `by` has shown one.
+    pub fn shown_statements(&self, shared: &Shared, by: &CloudId, statements: &[Signed]) {
+        let forgotten = shared.replica.read(|view| {
+            let mut forgotten = statements.iter().filter(|it| view.state.register().has_forgotten(view.state, it));
+            Ok(forgotten.find(|signed| signed.is_valid(view.state.roots())))
+        });
+        if let Ok(Some(signed)) = forgotten {
+            self.update(by, |peer| peer.shown_statement = Some(signed.clone()));
+        }
+    }
+
     /// Remembers a valid signer set of this cloud. The set may never have been committed, so it proves nothing until a
     /// peer shows a note signed by it.
     pub fn remember_own_set(&self, set: Opening) {
@@ -376,11 +390,12 @@ impl PeerStatus {
         }
         // If this epoch was replaced, no other cloud would count its votes.
         let mut refuses = self.is_replaced();
-        for (by, note, refusal) in self.judged(shared)? {
+        for Judged { by, note, statement, refusal } in self.judged(shared)? {
             refuses |= refusal.is_some() && !mutant!(LongerHeadIgnored);
             self.with(&by, |peer| {
-                if refusal.is_none() && peer.shown.as_ref() == Some(&note) {
-                    peer.shown = None;
+                if refusal.is_none() {
+                    peer.shown.take_if(|shown| note.as_ref() == Some(shown));
+                    peer.shown_statement.take_if(|shown| statement.as_ref() == Some(shown));
                 }
                 if let Some(text) = refusal.as_ref().filter(|_| peer.refusal.is_none()) {
                     tercetd_host::error!(cloud = %by, "refusing to sign: {text}");
@@ -392,22 +407,45 @@ impl PeerStatus {
         Ok(refuses)
     }
 
-    /// Returns the note of this cloud's log that each peer showed, with the reason to refuse signing, if there is one.
-    fn judged(&self, shared: &Shared) -> Result<Vec<(CloudId, SignedNote, Option<String>)>, Fatal> {
-        let shown: Vec<_> =
-            lock(&self.peers).iter().filter_map(|(by, peer)| Some((by.clone(), peer.shown.clone()?))).collect();
-        let judge = |(by, note): (CloudId, SignedNote)| {
-            let refusal = judge(shared, &by, &note)?;
-            Ok((by, note, refusal))
+    /// Judges what each peer has shown of this cloud's signatures.
+    fn judged(&self, shared: &Shared) -> Result<Vec<Judged>, Fatal> {
+        let shown = |(by, peer): (&CloudId, &Peer)| {
+            let (note, statement) = (peer.shown.clone(), peer.shown_statement.clone());
+            (note.is_some() || statement.is_some()).then(|| Judged { by: by.clone(), note, statement, refusal: None })
         };
-        shown.into_iter().map(judge).collect()
+        let mut all = Vec::from_iter(lock(&self.peers).iter().filter_map(shown));
+
+        for Judged { by, note, statement, refusal } in &mut all {
+            if let Some(note) = note {
+                *refusal = judge(shared, by, note)?;
+            }
+            if let (None, Some(signed)) = (&refusal, statement) {
+                *refusal = judge_statement(shared, by, signed)?;
+            }
+        }
+        Ok(all)
     }
+}
+
+/// What one peer has shown, with the reason to refuse signing, if there is one.
+struct Judged {
+    by: CloudId,
+    note: Option<SignedNote>,
+    statement: Option<Signed>,
+    refusal: Option<String>,
 }
 
 /// Advice to the operator of a cloud whose state is older than its signed notes.
 /// The cloud may not know that the others have convicted it.
 const RENEW: &str = "stop its nodes and run `tercetd renew` to open a new epoch with new keys. If `tercet status` shows it as \
                      convicted, run `tercetd renew --replace` instead; see docs/operate/replacing.md";
+
+fn judge_statement(shared: &Shared, by: &CloudId, signed: &Signed) -> Result<Option<String>, Fatal> {
+    let is_forgotten = shared.replica.read(|view| Ok(view.state.register().has_forgotten(view.state, signed)))?;
+    Ok(is_forgotten.then(|| {
+        format!("cloud {by} holds a later statement of ours about the register than we know: this cloud lost or restored old state; {RENEW}")
+    }))
+}
 
 /// Compares a valid note of this cloud's log with the local log. Returns the reason to refuse signing, if there is one.
 fn judge(shared: &Shared, by: &CloudId, note: &SignedNote) -> Result<Option<String>, Fatal> {

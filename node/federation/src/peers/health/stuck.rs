@@ -69,7 +69,7 @@ async fn watch(shared: &Shared) -> Result<(), Fatal> {
     let mut applied = shared.replica.applied();
     loop {
         applied.mark_unchanged();
-        let oldest = shared.replica.read(|view| view.state.register().longest_waiting(view.state, view.records))?;
+        let oldest = shared.replica.read(|view| view.state.register().oldest_item(view.state, view.records))?;
         if let Some(change) = oldest {
             follow(shared, change).await?;
             set_alerts(shared, None, None);
@@ -114,7 +114,7 @@ async fn follow(shared: &Shared, change: Hash) -> Result<(), Fatal> {
             waited += passed;
         }
         if waited >= STUCK_AFTER {
-            report(shared, waited, own, &peers);
+            report(shared, waited, own, &peers)?;
         }
     }
 }
@@ -132,28 +132,32 @@ fn own_position(shared: &Shared) -> Result<Option<Position>, Fatal> {
     let signs = shared.signed.borrow().is_some();
     shared.replica.read(|view| {
         let takes_part = signs && view.state.may_vote();
-        takes_part.then(|| view.state.register().position(view.state, view.records)).transpose()
+        Ok(takes_part.then(|| view.state.register().position()))
     })
 }
 
-fn report(shared: &Shared, waited: Duration, own: Position, peers: &Positions) {
+fn report(shared: &Shared, waited: Duration, own: Position, peers: &Positions) -> Result<(), Fatal> {
     let known = peers.iter().map(|(cloud, position)| (cloud, *position));
     let all = Vec::from_iter([(&shared.me, own)].into_iter().chain(known));
-    let tips = all.iter().map(|(cloud, it)| {
-        let is_fork = it.tip == own.tip && it.tip_hash.zip(own.tip_hash).is_some_and(|(theirs, ours)| theirs != ours);
-        format!("{cloud} {}block {} ({} executed)", if is_fork { "another " } else { "" }, it.tip, it.height)
+    let positions = all.iter().map(|(cloud, it)| {
+        let fork = if it.height == own.height && it.hash != own.hash { "another " } else { "" };
+        format!("{cloud} has executed {fork}block {} and is in term {}", it.height, it.term.number)
     });
+
+    let wait =
+        shared.replica.read(|view| view.state.register().wait(view.state, view.records, shared.env.wall.now()))?;
     let absent = shared.other_clouds().into_iter().find(|cloud| !peers.contains_key(cloud));
     let message = format!(
-        "a change or proposal has waited {} s although two clouds are connected, so failovers wait too. The tips: {}. To go on, {}",
+        "a change or proposal has waited {} s although two clouds are connected, so failovers wait too: {wait}. {}. To go on, {}",
         waited.as_secs(),
-        Vec::from_iter(tips).join(", "),
+        Vec::from_iter(positions).join(", "),
         shared.way_out(absent.as_ref())
     );
+
     // A cloud that answers is never named, or a liar could have an honest cloud replaced.
-    let at = absent.as_ref().and_then(|cloud| shared.directory.genesis.position(cloud));
-    let has_voted = at.is_some_and(|at| all.iter().any(|(_, it)| it.voters.contains(at)));
-    set_alerts(shared, Some(message), absent.filter(|_| has_voted));
+    let needs_third = all.iter().any(|(_, it)| it.is_behind);
+    set_alerts(shared, Some(message), absent.filter(|_| needs_third));
+    Ok(())
 }
 
 fn set_alerts(shared: &Shared, stuck: Option<String>, blocking: Option<CloudId>) {
@@ -161,7 +165,7 @@ fn set_alerts(shared: &Shared, stuck: Option<String>, blocking: Option<CloudId>)
     alerts.set("register", "stuck", Severity::Critical, stuck);
     for cloud in shared.other_clouds() {
         let message = blocking.as_ref().filter(|it| **it == cloud).map(|cloud| {
-            format!("changes are stuck at blocks that cloud {cloud} voted for, and it takes no further part; see register.stuck")
+            format!("changes are stuck until cloud {cloud} shows its latest blocks, and it takes no part; see register.stuck")
         });
         alerts.set(cloud.as_str(), BLOCKING, Severity::High, message);
     }

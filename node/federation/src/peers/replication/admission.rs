@@ -18,6 +18,7 @@ use tercet_core::evidence::{Evidence, Lie, Statement};
 use tercet_core::genesis::CLOUDS;
 use tercet_core::mirrors::LogChunk;
 use tercet_core::mutant;
+use tercet_core::ordering::{self, Signed};
 use tercet_core::transparency::{MAX_NOTE_BYTES, MAX_PATH, SignedNote};
 
 /// Maximum audits and closings in one checkpoint. A correct one has at most two for each epoch of another cloud.
@@ -103,8 +104,9 @@ impl Message for Request {
 
 impl Message for Reply {
     fn admit(&mut self) -> Result<(), Refused> {
-        if let Self::Welcome { notes, .. } = self {
+        if let Self::Welcome { notes, statements, .. } = self {
             keep(notes, CLOUDS, note_fits);
+            keep(statements, ordering::MAX_STATEMENTS, Signed::is_bounded);
         }
         match self {
             Self::Welcome { openings, evidence, .. } | Self::News { openings, evidence } => {
@@ -112,6 +114,7 @@ impl Message for Reply {
                 evidence.truncate(MAX_ANNOUNCED);
             }
             Self::Redirect { .. } => {}
+            Self::Register(message) => require(message.is_bounded(), "a report on the register is too long")?,
             Self::Chunk { chunk, .. } => check_chunk(chunk)?,
             Self::Answer { answer, .. } => match answer {
                 Answer::Evidence(found) => keep(found, MAX_ASKED_EVIDENCE, evidence_fits),
@@ -152,7 +155,7 @@ fn is_short(note: &SignedNote) -> bool {
     note.body.audits.len() + note.body.closings.len() <= MAX_NOTE_LINES && note.signatures.len() <= MAX_NODES_PER_CLOUD
 }
 
-pub(super) fn statement_fits(statement: &Statement) -> bool {
+pub(in crate::peers) fn statement_fits(statement: &Statement) -> bool {
     note_fits(&statement.note) && statement.proof.len() <= MAX_PATH
 }
 
@@ -160,6 +163,7 @@ pub(super) fn evidence_fits(evidence: &Evidence) -> bool {
     match &evidence.lie {
         Lie::DoubleVote(one, other) | Lie::ForkAtIndex(one, other) => statement_fits(one) && statement_fits(other),
         Lie::ForkAtSize(one, other) | Lie::DivergingNotes(one, other) => note_fits(one) && note_fits(other),
+        Lie::DoubleBlock(one, other) => one.is_bounded() && other.is_bounded(),
         Lie::DoubleLeaseVote(..) => codec::encode(evidence).len() <= MAX_NOTE_BYTES,
     }
 }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::alerts::Severity;
 use tercet_core::ids::{CloudId, EpochId, Hash, NodeId};
+use tercet_core::ordering::Signed;
 use tercet_core::transparency::SignedNote;
 use tokio::time::Instant;
 
@@ -26,11 +27,12 @@ const WELCOME_PAUSE: Duration = Duration::from_millis(500);
 /// Maximum redirects followed in one attempt. After that, the attempt counts as failed.
 const MAX_REDIRECTS: usize = 2;
 
-/// The server's greeting: its latest notes, and the ids of its epochs and evidence.
+/// The server's greeting: its latest notes, the ids of its epochs and evidence, and this cloud's statements that it holds.
 pub(in crate::peers) struct Welcome {
     pub notes: Vec<SignedNote>,
     pub openings: Vec<EpochId>,
     pub evidence: Vec<Hash>,
+    pub statements: Vec<Signed>,
 }
 
 enum Greeted {
@@ -164,8 +166,8 @@ async fn greet(shared: &Shared, cloud: &CloudId, node: &NodeId) -> io::Result<Gr
     sender.send(&Request::Hello { fed, cloud, node: me, notes: shared.notes() }).await?;
     let reply = tokio::time::timeout(WELCOME_TIMEOUT, receiver.recv()).await.map_err(|_| late("greet"))?;
     match reply.ok_or_else(|| io::Error::other(format!("{node} closed the connection")))??.into_inner() {
-        Frame::Message(Reply::Welcome { notes, openings, evidence }) => {
-            Ok(Greeted::Welcome(Welcome { notes, openings, evidence }, sender, receiver))
+        Frame::Message(Reply::Welcome { notes, openings, evidence, statements }) => {
+            Ok(Greeted::Welcome(Welcome { notes, openings, evidence, statements }, sender, receiver))
         }
         Frame::Message(Reply::Redirect { leader }) => Ok(Greeted::Redirect(leader)),
         _ => Err(io::Error::other(format!("{node} did not greet"))),

@@ -31,7 +31,7 @@ const DISPUTE_PAUSE: Duration = Duration::from_secs(1);
 const MAX_DISPUTE_PAUSE: Duration = Duration::from_secs(60);
 /// The number of events that are looked up for an alert.
 const SAMPLED_TAGS: usize = 64;
-/// How long a replay may stand still before all missing bodies are asked for, and not only those that it needs.
+/// How long a register that is far behind may stand still before the missing bodies are asked for anyway.
 const REPLAY_FIRST: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
@@ -49,8 +49,8 @@ struct Relay {
     watches: BTreeMap<CloudId, Watch>,
     /// The running proposal that works off the state machine's backlog.
     backlog_task: Option<JoinHandle<()>>,
-    /// While the register is far behind: how far it has come, and since when.
-    replay: Option<([u64; 2], Instant)>,
+    /// While the register is far behind: its height, and since when it has that.
+    replay: Option<(u64, Instant)>,
     tenants: usize,
     epochs: usize,
     /// The lost epoch of this cloud that is being fetched from the others.
@@ -220,25 +220,22 @@ impl Relay {
         Ok(())
     }
 
-    /// The missing bodies to ask for, in ascending order. During a replay most would be dropped, because their tenants
-    /// are not declared yet.
-    fn wanted_bodies(&mut self, view: &View<'_>, now: Instant) -> Result<Vec<Tag>, Fatal> {
-        let (before, progress) = (self.replay, view.state.register().replay_progress());
-        self.replay = progress.map(|progress| before.filter(|it| it.0 == progress).unwrap_or((progress, now)));
-        let Some((_, since)) = self.replay else { return view.state.bodies_to_fetch(view.records) };
-        let mut wanted =
-            if self.replay == before { view.state.bodies_for_replay(view.records)? } else { BTreeSet::new() };
-        if now - since >= REPLAY_FIRST && !view.state.is_recovering() {
-            wanted.extend(view.state.missing_bodies(usize::MAX));
-        }
-        Ok(Vec::from_iter(wanted))
+    /// The missing bodies to ask for, in ascending order. While the register is far behind, most would be dropped,
+    /// because their tenants are not declared yet.
+    fn wanted_bodies(&mut self, view: &View<'_>, now: Instant) -> Vec<Tag> {
+        let register = view.state.register();
+        let height = register.is_far_behind().then(|| register.head().results.height);
+        self.replay = height.map(|height| self.replay.filter(|it| it.0 == height).unwrap_or((height, now)));
+
+        let waits = self.replay.is_some_and(|(_, since)| now - since < REPLAY_FIRST || view.state.is_recovering());
+        if waits { Vec::new() } else { view.state.missing_bodies(usize::MAX) }
     }
 
     /// Requests bodies that have been missing for a while, from the connected clouds in turn.
     fn request_missing_bodies(&mut self, shared: &Arc<Shared>) -> Result<(), Fatal> {
         let now = Instant::now();
         let (missing, has_backlog) =
-            shared.replica.read(|view| Ok((self.wanted_bodies(&view, now)?, view.state.has_backlog())))?;
+            shared.replica.read(|view| Ok((self.wanted_bodies(&view, now), view.state.has_backlog())))?;
         if has_backlog && self.backlog_task.as_ref().is_none_or(JoinHandle::is_finished) {
             self.backlog_task = Some(shared.tasks.spawn(work_off_backlog(shared.clone())));
         }

@@ -137,6 +137,8 @@ impl Stream<'_> {
             return Ok(());
         }
         self.welcome().await?;
+        let mut message = shared.message_of(&shared.me).subscribe();
+        message.mark_changed();
         loop {
             self.pump(&mut signed).await?;
             let waits = self.subscriptions.values().any(|subscription| subscription.unacknowledged > 0);
@@ -155,6 +157,12 @@ impl Stream<'_> {
                     let is_waiting = !now.commit.is_zero() || now.is_slow;
                     if std::mem::replace(&mut has_reported, is_waiting) || is_waiting {
                         self.report(now).await?;
+                    }
+                }
+                Ok(()) = message.changed() => {
+                    let latest = message.borrow_and_update().as_deref().cloned();
+                    if let Some(latest) = latest {
+                        self.sender.send(&Reply::Register(Box::new(latest))).await?;
                     }
                 }
                 request = requests.recv() => match request {
@@ -198,7 +206,10 @@ impl Stream<'_> {
 
     async fn welcome(&mut self) -> io::Result<()> {
         let (openings, evidence) = (epochs::known(self.shared), self.evidence_ids()?);
-        self.sender.send(&Reply::Welcome { notes: self.shared.notes(), openings, evidence }).await
+        let statements =
+            self.shared.replica.read(|view| Ok(view.state.register().statements_of(view.state, &self.cloud)));
+        let statements = statements.map_err(io::Error::other)?;
+        self.sender.send(&Reply::Welcome { notes: self.shared.notes(), openings, evidence, statements }).await
     }
 
     async fn announce(&mut self, facts: &[Fact]) -> io::Result<()> {

@@ -42,7 +42,7 @@ pub(in crate::peers) async fn run(shared: Arc<Shared>) {
         let read = shared.replica.read(|view| {
             // The checkpoints of a replaced cloud are exchanged like those of a convicted one.
             let convictions = view.state.evidence_ids().len() + usize::from(view.state.has_retired());
-            Ok((convictions, view.state.testimony_to_fetch(view.records)?))
+            Ok((convictions, view.state.wanted_testimony(MAX_TESTIMONY)))
         });
         let (convictions, wanted) = match read {
             Ok(read) => read,

@@ -8,12 +8,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tercet_core::confirmers::{self, SignedDecision};
 use tercet_core::erasure;
 use tercet_core::events::{Body, PackedBody};
-use tercet_core::ids::{CloudId, Hash, TenantId};
+use tercet_core::ids::{CloudId, Hash, Tag, TenantId};
 pub(in crate::peers) use tercet_core::mirrors::Checked;
 use tercet_core::mirrors::LogChunk;
 use tercet_core::mutant;
 use tercet_core::records::Fatal;
 use tercet_core::register;
+use tercet_core::register::link::Block;
 use tercet_core::register::motion::Motion;
 use tercet_core::rejection::{Code, Rejection};
 use tercet_core::tenants::Tenant;
@@ -71,6 +72,27 @@ impl Verifier {
     /// Returns the bodies that may be proposed. Each needs a valid signature of its tenant (PROTOCOL.md, "Tenant
     /// signatures"); otherwise a Byzantine cloud could get votes for events that no tenant submitted.
     pub async fn bodies(&mut self, shared: &Shared, bodies: Vec<PackedBody>) -> Result<Vec<PackedBody>, Fatal> {
+        self.admit(shared, bodies, None).await
+    }
+
+    /// As [`Self::bodies`], for the register's bodies with these tags, which a certified block or a stored change names by
+    /// hash. They need no account and no budget. This cloud may never learn a key whose account was rolled back.
+    pub async fn listed_bodies(
+        &mut self,
+        shared: &Shared,
+        bodies: Vec<PackedBody>,
+        tags: &[Tag],
+    ) -> Result<Vec<PackedBody>, Fatal> {
+        self.admit(shared, bodies, Some(tags.iter().copied().collect())).await
+    }
+
+    async fn admit(
+        &mut self,
+        shared: &Shared,
+        bodies: Vec<PackedBody>,
+        mut listed: Option<BTreeSet<Tag>>,
+    ) -> Result<Vec<PackedBody>, Fatal> {
+        let is_listed = listed.is_some();
         if bodies.is_empty() {
             return Ok(bodies);
         }
@@ -96,16 +118,22 @@ impl Verifier {
             let tenant = tenants.get(&body.content.tenant).and_then(Option::as_ref);
             let refusal = match tenant {
                 None => Some("its tenant is unknown here"),
+                Some(tenant)
+                    if let Some(tags) = &mut listed
+                        && !tags.remove(&tenant.secret.tag(&shared.fed, &tenant.id, &body.content.key)) =>
+                {
+                    Some("it was not asked for")
+                }
                 Some(tenant) if !self.is_validly_signed(shared, tenant, &body, &hash, &mut done) => {
                     Some("it exceeds a limit, or lacks a valid signature")
                 }
                 Some(tenant) if !has_admitted_key(shared, tenant, &body)? => {
                     Some("its key may not sign it, and no quorum has voted for it")
                 }
-                Some(_) if !admits_reserved(shared, &body)? => Some(match register::link_time(&body.content) {
-                    Some(_) => "the block is dated more than five minutes ahead of this node's clock",
-                    None => "the register does not admit the change or proposal, for its signer or its rules",
-                }),
+                Some(_) if !admits_reserved(shared, &body, is_listed)? => {
+                    Some("the register does not admit the change or proposal, for its signer or its rules")
+                }
+                Some(_) if is_listed => None,
                 Some(tenant)
                     if (tenant.is_written_by_clouds() || (is_frozen && body.signature.is_none()))
                         && !budgets::admits(shared, &self.from, tenant, (&body, &hash), packed.size())? =>
@@ -199,13 +227,6 @@ fn is_erased(shared: &Shared, body: &Body) -> Result<bool, Fatal> {
     shared.replica.read(|view| erasure::is_erased((view.state, view.state.erasure()), view.records, tenant, key))
 }
 
-fn is_agreed(shared: &Shared, body: &Body) -> Result<bool, Fatal> {
-    shared.replica.read(|view| {
-        let Some(tag) = view.state.tag(&body.content.tenant, &body.content.key) else { return Ok(false) };
-        Ok(view.state.bodies_of_agreed_blocks(view.records)?.contains(&tag))
-    })
-}
-
 fn has_quorum(shared: &Shared, body: &Body) -> Result<bool, Fatal> {
     shared.replica.read(|view| view.state.quorum_voted_on(view.records, &body.content))
 }
@@ -214,23 +235,23 @@ fn has_quorum(shared: &Shared, body: &Body) -> Result<bool, Fatal> {
 /// later. The rules are in PROTOCOL.md, "The register".
 ///
 /// A change needs the key of an account, or a Byzantine cloud could submit its own.
-fn admits_reserved(shared: &Shared, body: &Body) -> Result<bool, Fatal> {
+fn admits_reserved(shared: &Shared, body: &Body, is_listed: bool) -> Result<bool, Fatal> {
     if !body.content.tenant.is_reserved() {
         return Ok(true);
     }
-    if let Some(time) = register::link_time(&body.content) {
-        let times = (time, shared.env.wall.now());
-        return shared.replica.read(|view| register::admits_time(view.state, view.records, &body.content, times));
-    }
-    let Some(signature) = &body.signature else { return Ok(Motion::read(&body.content).is_some()) };
+
+    // The logs still name the blocks that were ordered as events. One counts only if a certified block descends from it.
+    let Some(signature) = &body.signature else {
+        return Ok(Motion::read(&body.content).is_some() || Block::read(&body.content).is_some());
+    };
     let admitted = shared
         .replica
         .read(|view| register::admits(view.records, view.state.genesis(), &body.content, signature.key()))?;
     Ok(match admitted {
         Ok(()) => true,
-        // No account here has this key, so the change or its block needs a quorum's votes. Its rights are checked when it is
-        // executed.
-        Err(Rejection::Refused { code: Code::Forbidden, .. }) => has_quorum(shared, body)? || is_agreed(shared, body)?,
+        // No account here has this key, so the change needs a quorum's votes or a certified block. Its rights are checked
+        // when it is executed.
+        Err(Rejection::Refused { code: Code::Forbidden, .. }) => is_listed || has_quorum(shared, body)?,
         Err(_) => false,
     })
 }

@@ -25,7 +25,12 @@ fn full_replies(mut note: SignedNote, lines: usize) -> [Reply; 5] {
     let statements = PeerLimits::default().answer_bytes / codec::encode(&statement).len() + MAX_STRAYS;
     let answer = |answer| Reply::Answer { id: 1, answer };
     [
-        Reply::Welcome { notes: vec![note.clone(); 3], openings: Vec::new(), evidence: Vec::new() },
+        Reply::Welcome {
+            notes: vec![note.clone(); 3],
+            openings: Vec::new(),
+            evidence: Vec::new(),
+            statements: Vec::new(),
+        },
         Reply::Chunk { serial: 1, chunk: Box::new(LogChunk::of_note(note.clone())) },
         answer(Answer::Note(Some(Box::new(note.clone())))),
         answer(Answer::Evidence(vec![evidence; MAX_ASKED_EVIDENCE])),

@@ -16,17 +16,20 @@ use std::sync::Arc;
 use std::time::Duration;
 use tercet_api::reason::Reason;
 use tercet_api::status::{
-    CertificateEnd, CloudStatus, Counts, Disk, Finality, Member, Status, StatusWithReplaced, Version,
+    CertificateEnd, CloudStatus, Counts, Disk, Finality, Member, RegisterStatus, Status, StatusWithReplaced, Version,
 };
 use tercet_core::events;
 use tercet_core::ids::{CloudId, NodeId};
+use tercet_core::records::Fatal;
 use tercet_core::register::RULES;
 use tercet_core::time::WallMillis;
 use tercetd_federation::peers::rotation::missing_key;
 use tercetd_host::keys;
-use tercetd_raft::Replica;
+use tercetd_raft::{Replica, View};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// How long a change may wait before the status says why.
+const OVERDUE_MS: u64 = 1_000;
 
 pub fn routes() -> Routes {
     routes![get(Account, LocalState), version(Account, LocalState)].measure(measure)
@@ -138,7 +141,24 @@ pub async fn get(State(context): State<Arc<Context>>) -> Result<Json<StatusWithR
     if reason == Some(Reason::MissedRenewal) {
         answer.missed_renewal = api.federation.members().behind_latest_epoch().1;
     }
+    answer.register = api.replica.read(|view| register(&view, now))?;
     Ok(Json(answer))
+}
+
+fn register(view: &View<'_>, now: WallMillis) -> Result<Option<RegisterStatus>, Fatal> {
+    let register = view.state.register();
+    let Some(term) = register.term() else { return Ok(None) };
+
+    let is_overdue = register.waiting_since().is_some_and(|since| view.now.0.saturating_sub(since.0) >= OVERDUE_MS);
+    let wait = is_overdue.then(|| register.wait(view.state, view.records, now)).transpose()?;
+    Ok(Some(RegisterStatus {
+        leader: view.state.genesis().voters[term.leader()].cloud.clone(),
+        term: term.number,
+        height: register.head().results.height,
+        sealed: register.sealed(),
+        waiting: register.waiting() as u64,
+        waits_for: wait.map(|wait| wait.to_string()),
+    }))
 }
 
 /// Returns the version of this node's program.

@@ -2,9 +2,9 @@
 
 use super::{Claim, Grant, Release, Scope, SignedVote, Vote};
 use crate::base::genesis::CLOUDS;
-use crate::base::ids::{CloudId, EpochId, FedId, HolderId, LeaseId, NodeId, TenantId};
-use crate::base::opening::MAX_NODES_PER_CLOUD;
-use crate::base::signature::{PublicKey, Signature};
+use crate::base::ids::{CloudId, EpochId, FedId, HolderId, LeaseId, TenantId};
+use crate::base::signature::PublicKey;
+use crate::base::signer_set::{read_signatures, write_signatures};
 use crate::base::time::WallMillis;
 use crate::base::wire::{Reader, WireError, Writer, domain};
 
@@ -131,14 +131,4 @@ impl Grant {
         reader.finish()?;
         Ok(Self { claim, scope, votes })
     }
-}
-
-fn write_signatures(out: Writer, signatures: &[(NodeId, Signature)]) -> Writer {
-    out.list(signatures, |out, (node, signature)| out.lp(node.as_str().as_bytes()).raw(&signature.0))
-}
-
-fn read_signatures(reader: &mut Reader<'_>) -> Result<Vec<(NodeId, Signature)>, WireError> {
-    reader.list("signatures", MAX_NODES_PER_CLOUD, |reader| {
-        Ok((reader.name(NodeId::MAX_BYTES)?, Signature(reader.array()?)))
-    })
 }

@@ -132,6 +132,16 @@ fn known_receipt(tx: &Tx<'_>, tenant: &Tenant, record: &EventRecord, at: usize) 
 
 /// Stores an event's body that another cloud sent. A body of an unknown tenant is dropped, and requested again later.
 pub(crate) fn receive(tx: &mut Tx<'_>, packed: &PackedBody) -> Result<(), Fatal> {
+    store_body(tx, packed, false)
+}
+
+/// Stores a body that a certified block of the register needs. A correct cloud has checked the votes for a proposal
+/// among those, so this cloud need not hold any.
+pub(crate) fn receive_listed(tx: &mut Tx<'_>, packed: &PackedBody) -> Result<(), Fatal> {
+    store_body(tx, packed, true)
+}
+
+fn store_body(tx: &mut Tx<'_>, packed: &PackedBody, is_listed: bool) -> Result<(), Fatal> {
     // The Raft leader decoded this event body before it proposed the command, so a failure is not expected here.
     let Ok(remote) = packed.unpack() else { return Ok(()) };
     let Some(tenant) = tx.ledger.tenants.get(&remote.content.tenant).cloned() else { return Ok(()) };
@@ -168,7 +178,7 @@ pub(crate) fn receive(tx: &mut Tx<'_>, packed: &PackedBody) -> Result<(), Fatal>
 
     // Blocks and proposals have no tenant signature, so their bodies are accepted only with a cloud's vote (PROTOCOL.md
     // section 18). Otherwise a cloud could inject ones that cannot be attributed to it.
-    if tenant.is_written_by_clouds() {
+    if tenant.is_written_by_clouds() && !is_listed {
         let salted = tenant.secret.salted_content(&content_hash);
         let stands_for = |vote: &RecordedVote| vote.vote.content == salted;
         let is_crowding = is_crowding(tx, known.as_deref_mut(), &tenant, salted)?;
@@ -393,7 +403,7 @@ fn accept(
 /// proposals. Another cloud accepts those only with a vote, so such leaves could fill this log's reserve of missing
 /// bodies for good.
 fn is_announced(tx: &Tx<'_>, tenant: &Tenant) -> Result<bool, Fatal> {
-    Ok(!tenant.is_written_by_clouds() || learnt(tx.records)? < FINAL_SEALS_SINCE || mutant!(RegisterBodiesShareReserve))
+    Ok(!tenant.is_written_by_clouds() || learnt(tx.records)? < FINAL_SEALS_SINCE)
 }
 
 /// Appends this cloud's one vote on an event to its own log. `hash` covers the content and its envelope.

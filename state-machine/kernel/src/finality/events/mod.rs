@@ -16,7 +16,7 @@ pub mod stored;
 pub use apply::{MAX_CONTENTS, MAX_MISSING};
 #[doc(hidden)]
 pub use apply::{apply, note, submit};
-pub(crate) use apply::{confirm, receive, rewrite_void_leaves, vote_on_held, write};
+pub(crate) use apply::{confirm, receive, receive_listed, rewrite_void_leaves, vote_on_held, write};
 #[doc(hidden)]
 pub use decisions::{decide_as_signed, require_confirmers};
 #[doc(hidden)]

@@ -70,7 +70,7 @@ fn reason_to_dismiss(tx: &Tx<'_>, evidence: &Evidence) -> Result<Option<&'static
         return Ok(None);
     }
     for vote in [first, second] {
-        // A predecessor's votes on blocks are void from the successor's range on (ordering.md, "Replaced clouds").
+        // A predecessor's votes on blocks are void from the successor's range on (PROTOCOL.md section 24).
         if let Some(own) = vote.vote().filter(|_| accused == [epoch(vote)])
             && tx.ledger.may_differ_from_predecessor(tx.records, own)?
         {
@@ -317,6 +317,7 @@ impl Evidence {
     /// The epochs in which the two contradictory statements were signed.
     pub fn epochs(&self) -> Vec<EpochId> {
         let notes = self.notes().into_iter().map(|note| note.body.origin.epoch);
-        notes.chain(self.lease_votes().into_iter().map(|signed| signed.vote.epoch)).collect()
+        let lease_votes = self.lease_votes().into_iter().map(|signed| signed.vote.epoch);
+        notes.chain(lease_votes).chain(self.block_statements().into_iter().map(|signed| signed.epoch)).collect()
     }
 }

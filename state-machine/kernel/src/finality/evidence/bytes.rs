@@ -5,12 +5,14 @@ use crate::base::ids::{CloudId, Hash};
 use crate::base::transparency::{Leaf, MAX_LEAF_BYTES, MAX_PATH, SignedNote};
 use crate::base::wire::{Reader, WireError, Writer, domain};
 use crate::domains::leases::SignedVote;
+use crate::ordering::Signed;
 
 const DOUBLE_VOTE: u8 = 1;
 const FORK_AT_SIZE: u8 = 2;
 const FORK_AT_INDEX: u8 = 3;
 const DIVERGING_NOTES: u8 = 4;
 const DOUBLE_LEASE_VOTE: u8 = 5;
+const DOUBLE_BLOCK: u8 = 6;
 
 impl Evidence {
     /// Encodes the evidence (PROTOCOL.md section 12).
@@ -24,6 +26,7 @@ impl Evidence {
                 out.u8(DIVERGING_NOTES).lp(a.text().as_bytes()).lp(b.text().as_bytes()).finish()
             }
             Lie::DoubleLeaseVote(a, b) => out.u8(DOUBLE_LEASE_VOTE).raw(&a.bytes()).raw(&b.bytes()).finish(),
+            Lie::DoubleBlock(a, b) => out.u8(DOUBLE_BLOCK).raw(&a.bytes()).raw(&b.bytes()).finish(),
         }
     }
 
@@ -46,6 +49,7 @@ impl Evidence {
                 let b = SignedVote::read(&mut reader)?;
                 Lie::DoubleLeaseVote(a.into(), b.into())
             }
+            DOUBLE_BLOCK => Lie::DoubleBlock(Signed::read(&mut reader)?.into(), Signed::read(&mut reader)?.into()),
             other => return Err(WireError(format!("unknown evidence kind {other}"))),
         };
         reader.finish()?;

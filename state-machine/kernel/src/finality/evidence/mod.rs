@@ -17,6 +17,7 @@ use crate::base::transparency::{Leaf, SignedNote, Vote, leaf_hash, root_from_inc
 use crate::domains::leases::SignedVote;
 use crate::finality::epochs::Opening;
 use crate::finality::events::{Branch, RecordedVote};
+use crate::ordering::Signed;
 use serde::{Deserialize, Serialize};
 
 pub(crate) const EVIDENCE: Table<Evidence> = Table::new(Prefix::Evidence);
@@ -65,6 +66,8 @@ pub enum Lie {
     DivergingNotes(Box<SignedNote>, Box<SignedNote>),
     /// Two votes for different claims on one role, with the same fencing token and renewal number.
     DoubleLeaseVote(Box<SignedVote>, Box<SignedVote>),
+    /// Two offers, or two accepts, of different blocks of one rank in one epoch.
+    DoubleBlock(Box<Signed>, Box<Signed>),
 }
 
 /// An offline proof that a cloud signed two contradictory statements.
@@ -116,6 +119,12 @@ impl Evidence {
     pub(crate) fn of_lease_votes(a: &SignedVote, b: &SignedVote) -> Option<Self> {
         let lies = a.vote.cloud == b.vote.cloud && contradict(a, b).is_ok();
         lies.then(|| Self::double_lease_vote(a.clone(), b.clone()))
+    }
+
+    /// Builds evidence from two statements about blocks, if they contradict each other.
+    pub fn of_blocks(a: &Signed, b: &Signed) -> Option<Self> {
+        let lie = a.contradicts(b).then(|| ordered(Lie::DoubleBlock, a.clone(), b.clone(), Signed::bytes))?;
+        Some(Self { cloud: a.signers.cloud.clone(), lie })
     }
 
     /// The evidence from two checkpoints of one epoch, if they contradict each other.
@@ -186,6 +195,12 @@ impl Evidence {
                 return refuse(format!("a vote is from {}, not from {}", signed.vote.cloud, self.cloud));
             }
         }
+        for signed in self.block_statements() {
+            if signed.signers.cloud != self.cloud || !signed.is_attributable(&Roots::among(genesis, openings), openings)
+            {
+                return refuse(format!("a statement about a block is not signed by known keys of {}", self.cloud));
+            }
+        }
 
         if !self.is_ordered() {
             return refuse("its two parts are not in order".into());
@@ -197,6 +212,8 @@ impl Evidence {
             Lie::ForkAtIndex(a, b) => verify_fork_at_index(a, b),
             Lie::DivergingNotes(a, b) => verify_diverging_notes(a, b),
             Lie::DoubleLeaseVote(a, b) => contradict(a, b),
+            Lie::DoubleBlock(a, b) if a.contradicts(b) => Ok(()),
+            Lie::DoubleBlock(..) => refuse("the statements about blocks do not contradict each other".into()),
         }
     }
 
@@ -208,6 +225,7 @@ impl Evidence {
             Lie::ForkAtIndex(..) => "fork-at-index",
             Lie::DivergingNotes(..) => "diverging-notes",
             Lie::DoubleLeaseVote(..) => "double-lease-vote",
+            Lie::DoubleBlock(..) => "double-block",
         }
     }
 
@@ -215,7 +233,7 @@ impl Evidence {
         match &self.lie {
             Lie::DoubleVote(a, b) | Lie::ForkAtIndex(a, b) => vec![&a.note, &b.note],
             Lie::ForkAtSize(a, b) | Lie::DivergingNotes(a, b) => vec![a, b],
-            Lie::DoubleLeaseVote(..) => Vec::new(),
+            Lie::DoubleLeaseVote(..) | Lie::DoubleBlock(..) => Vec::new(),
         }
     }
 
@@ -226,11 +244,19 @@ impl Evidence {
         }
     }
 
+    pub(crate) fn block_statements(&self) -> Vec<&Signed> {
+        match &self.lie {
+            Lie::DoubleBlock(a, b) => vec![a, b],
+            _ => Vec::new(),
+        }
+    }
+
     fn is_ordered(&self) -> bool {
         match &self.lie {
             Lie::DoubleVote(a, b) | Lie::ForkAtIndex(a, b) => a.bytes() < b.bytes(),
             Lie::ForkAtSize(a, b) | Lie::DivergingNotes(a, b) => a.text() < b.text(),
             Lie::DoubleLeaseVote(a, b) => a.bytes() < b.bytes(),
+            Lie::DoubleBlock(a, b) => a.bytes() < b.bytes(),
         }
     }
 }
@@ -243,7 +269,7 @@ impl Statement {
     }
 
     /// Whether the inclusion proof leads from the leaf and its index to the checkpoint's root.
-    fn is_proven(&self) -> bool {
+    pub(crate) fn is_proven(&self) -> bool {
         let leaf = leaf_hash(&self.leaf.bytes());
         root_from_inclusion(leaf, self.index, self.note.body.size, &self.proof) == Some(self.note.body.root)
     }

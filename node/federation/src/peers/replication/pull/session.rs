@@ -76,6 +76,7 @@ pub(super) async fn run(
     let (wishes, wished) = mpsc::channel(MAX_WISHES);
     let link = Link { cloud: cloud.clone(), wishes };
     shared.peer_status.heard(cloud);
+    shared.peer_status.shown_statements(shared, cloud, &welcome.statements);
     let is_verified = shared.peer_status.shown(shared, cloud, &welcome.notes);
     shared.peer_status.update(cloud, |peer| {
         if is_verified {
@@ -167,6 +168,10 @@ impl Session<'_> {
             Reply::News { openings, evidence } => self.handle_news(&openings, &evidence).await.map(|()| None),
             Reply::Chunk { serial, chunk } => self.chunk(serial, *chunk).await,
             Reply::Answer { id, answer } => self.answered(id, answer).await,
+            Reply::Register(message) => {
+                self.shared.message_of(&self.cloud).send_replace(Some(message.into()));
+                Ok(None)
+            }
         }
     }
 
