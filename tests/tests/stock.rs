@@ -13,6 +13,7 @@ content_type_overrides:
   application/vnd.tercet.bundle: application/octet-stream
   application/vnd.tercet.certificate: application/octet-stream
   application/vnd.tercet.evidence: application/octet-stream
+  application/vnd.tercet.position: application/octet-stream
 ";
 
 /// A Python that has the packages of `stock/requirements.txt`: of the folder that `.ci/setup` makes, or the system's.

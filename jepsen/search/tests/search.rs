@@ -27,7 +27,6 @@ fn what_breaks_rules_11_does_not_break_the_newest_rules() {
 fn the_switch_ends_the_stops_that_are_known_from_rules_11() {
     let traces = [
         "propose-a-peer,audit-true-both-a,audit-huge-both-both,echo-all-both-both",
-        "renew-approved-b,block-next-head-plain-both",
         "signers-all-both-forked,block-next-head-plain-both",
     ];
     for steps in traces {
@@ -40,8 +39,8 @@ fn the_switch_ends_the_stops_that_are_known_from_rules_11() {
 }
 
 #[test]
-fn a_stop_that_outlasts_the_switch_is_counted_and_ends_with_the_replacement() {
-    let line = "--rules 10-13 --liar azure --replay signers-all-b,serve-b-cut,serve-a,repeat";
+fn a_first_lock_that_only_one_cloud_can_verify_stops_changes_until_the_replacement() {
+    let line = "--rules 11-13 --liar gcp --replay renew-approved-b,block-next-head-plain-both";
 
     let report = report(line);
     assert_eq!((report.after_replacement, report.findings.len()), (1, 0));
@@ -53,11 +52,12 @@ fn a_block_that_one_cloud_was_misled_into_sealing_is_excused_only_before_the_swi
     let steps = "change-b-contested,renew-next-a,block-next-head-plain-a,bridge-b";
     let line = |first: &str| format!("--rules 10-13 --liar gcp --replay {first}{steps}");
 
-    assert_eq!(broken(&format!("{} --strict", line(""))), Some(Invariant::Running));
-    assert_eq!(report(&line("")).unchecked, 1);
+    assert_eq!(broken(&format!("{} --strict", line(""))), Some(Invariant::Progress));
+    let excused = report(&line(""));
+    assert_eq!((excused.after_replacement, excused.findings.len()), (1, 0));
 
     let switched = report(&line("switch-a,switch-b,"));
-    assert_eq!((switched.unchecked, switched.findings.len()), (0, 0));
+    assert_eq!((switched.unchecked, switched.after_replacement, switched.findings.len()), (0, 0, 0));
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn a_misled_cloud_that_refuses_every_block_goes_on_after_the_replacement_and_its
 
 #[test]
 fn an_old_proposal_is_executed_only_if_a_correct_cloud_voted_for_its_block_before_the_switch() {
-    let steps = "renew-next-adopting-b,propose-b-peer,serve-b,block-next-head-plain-both,day";
+    let steps = "cut,propose-b-peer,serve-b,wait-second,stop-a,echo-blocks-both-both";
     let line = |first: &str| format!("--rules 11-13 --liar azure --replay {first}{steps}");
 
     assert_eq!(broken(&format!("{} --strict", line(""))), Some(Invariant::Proposals));

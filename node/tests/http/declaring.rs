@@ -1,6 +1,6 @@
 //! A test administrator who changes one object at a time, and tests of such changes.
 
-use super::fixture::{CLOUDS, Clouds, json_request};
+use super::fixture::{Answer, CLOUDS, Clouds, json_request};
 use super::rights::{make, name_administrator, put, signed};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -104,7 +104,11 @@ async fn the_first_change_of_a_cluster_is_executed_under_the_newest_rules() {
     assert_eq!(learnt(), [RULES; 9]);
     name_administrator(&clouds).await;
     let link = clouds.nodes["gcp-1"].api.replica.read(|view| view.state.register().last_link(view.records));
-    assert_eq!(link.unwrap().map(|link| (link.height, link.rules)), Some((1, RULES)));
+    assert_eq!(
+        link.unwrap().map(|link| (link.height, link.rules)),
+        Some((2, RULES)),
+        "it follows the term's empty block"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -126,6 +130,38 @@ async fn an_account_learns_nothing_of_the_changes_and_objects_of_others() {
     clouds.get("aws-1", &format!("/v1/changes/{}", refused.key.id())).await.expect(409);
     let (_, page) = get_as(&clouds, "eve", "/v1/objects?limit=2").await;
     assert_eq!((page["objects"].as_array().unwrap().len(), &page["next"]), (2, &Value::Null), "{page}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_administrator_gets_the_position_of_a_change_and_only_once_it_is_sealed() {
+    let clouds = Clouds::administered().await;
+    clouds.isolate("gcp");
+    let eve = put("account", "eve", &json!({ "tokens": { "t": { "hash": sha256(b"eve") } } }));
+    let change = clouds.post("aws-1", "/v1/objects", &signed(&clouds, 0, vec![eve], false, &[])).await.expect(200);
+    let path = format!("/v1/changes/{}/position", change.json()["id"].as_str().unwrap());
+    assert_eq!(clouds.get("aws-1", &path).await.json()["code"], "not_final");
+
+    clouds.network.heal_all();
+    clouds.until("aws-1", "GET", &path, |answer| answer.status == 200).await;
+    assert_eq!(get_as(&clouds, "eve", &path).await.0, 403);
+    clouds.get("aws-1", &format!("/v1/changes/{}/position", "0".repeat(64))).await.expect(404);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_that_two_connected_clouds_cannot_order_raises_an_alert_until_they_can() {
+    let clouds = Clouds::administered().await;
+    let is_stuck = |answer: &Answer| answer.text().contains("register.stuck");
+    clouds.isolate("gcp");
+    clouds.nodes["azure-1"].wall.set_off(600_000);
+
+    let change = signed(&clouds, 0, vec![put("account", "eve", &json!({}))], false, &[]);
+    clouds.post("aws-1", "/v1/objects?timeoutMs=0", &change).await;
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    clouds.until("aws-1", "GET", "/v1/alerts", is_stuck).await;
+
+    clouds.nodes["azure-1"].wall.set_off(0);
+    clouds.until("aws-1", "GET", "/v1/objects/account/eve", |answer| answer.status == 200).await;
+    clouds.until("aws-1", "GET", "/v1/alerts", |answer| !is_stuck(answer)).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -45,13 +45,21 @@ async fn two_clouds_leave_the_third_out_and_it_keeps_the_last_answer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_clouds_agree_although_their_clocks_are_an_hour_apart() {
-    for off_ms in [3_600_000, -3_600_000] {
+async fn two_clouds_agree_if_their_clocks_are_four_minutes_apart_and_raise_an_alert_at_an_hour() {
+    for off_ms in [240_000, -240_000, 3_600_000, -3_600_000_i64] {
         let clouds = served().await;
         clouds.nodes["aws-1"].wall.set_off(off_ms);
+        // A cloud whose clock is behind repeats the last block's time, which the others accept for five minutes.
+        sleep(Duration::from_secs(301)).await;
         clouds.isolate("azure");
-        // Links of the cloud that is ahead are not taken, and the other one waits for up to 12 s until it writes.
-        assert_eq!(after(&clouds, 20, "gcp-1").await, "aws gcp", "{off_ms}");
+
+        let is_far = off_ms.abs() > 300_000;
+        assert_eq!(after(&clouds, 20, "gcp-1").await, if is_far { ALL } else { "aws gcp" }, "{off_ms}");
+        assert_eq!(clouds.alerts("gcp-1").await.contains(&"register.clocks".into()), is_far, "{off_ms}");
+
+        clouds.nodes["aws-1"].wall.set_off(0);
+        assert_eq!(after(&clouds, 40, "gcp-1").await, "aws gcp", "{off_ms}");
+        assert!(!clouds.alerts("gcp-1").await.contains(&"register.clocks".into()), "{off_ms}");
     }
 }
 

@@ -311,6 +311,7 @@ planted! {
     OrderingRecoversFromOnePeer, Core, "state-machine/kernel/src/ordering/orderer.rs", "a cloud that lost its state takes its lock from one peer";
     OrderingLegacyLockForgotten, Core, "state-machine/kernel/src/ordering/orderer.rs", "a cloud begins the terms without its lock on a legacy block";
     OrderingLegacyBlockBelieved, Core, "state-machine/kernel/src/ordering/orderer.rs", "a legacy block counts as certified on a peer's word";
+    PeerProvesOwnVote, Core, "state-machine/kernel/src/register/driver/votes.rs", "a proposal waits on a vote that the cloud cannot prove to its other peer";
     OrderingRetiredKeysCount, Core, "state-machine/kernel/src/register/driver/reports.rs", "node keys that a cloud has retired still offer and accept blocks";
     // ---- Bugs planted for mutation testing in changes of a cloud's members ----
     RaftIdByPosition, Simulation, "node/raft/src/group.rs", "a node's Raft id is its place among the current members, so a removal renumbers the others";

@@ -64,7 +64,8 @@ pub fn fetch((state, records): View<'_>, (peer, held): View<'_>, message: &Messa
         inputs.extend((!blocks.is_empty()).then_some(Input::Blocks { peer: at, blocks }));
     }
     if !wants.items.is_empty() {
-        let votes = driver::prove_votes(peer, held, state.me(), &wants.items)?;
+        let proofs = driver::prove_votes(peer, held, state.me(), &wants.items)?;
+        let votes = proofs.iter().filter_map(|proof| proof.verify(state, peer.me())).collect();
         inputs.push(Input::Items { ids: wants.items, votes });
     }
     Ok(Fetched { inputs, listed: peer.bodies(held, &wants.listed)?, announced: peer.bodies(held, &wants.announced)? })

@@ -19,7 +19,7 @@ use crate::peers::health::stuck;
 use crate::peers::hooks::Hooks;
 use crate::peers::queues::ForwardedRequest;
 use crate::peers::recovery::{renewals, replacement, restart, restore};
-use crate::peers::register::fetch;
+use crate::peers::register::{fetch, links};
 use crate::peers::requests::{Topic, topic};
 use crate::peers::{Federation, Shared};
 use alerts::{agreed, attention, lies, notifications, silent_clouds};
@@ -98,6 +98,7 @@ crate::topics::topics![
     topic::<stuck::AskPosition>(),
     topic::<fetch::AskBlocks>(),
     topic::<fetch::AskVotes>(),
+    topic::<links::AskTime>(),
     topic::<renewals::AskApproval>(),
     topic::<restart::AskHeardSigning>(),
 ];

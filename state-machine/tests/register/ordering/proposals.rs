@@ -116,6 +116,32 @@ fn the_leader_proves_a_vote_that_only_it_was_shown_and_the_proposal_becomes_fina
 }
 
 #[test]
+fn a_vote_that_a_liar_proves_itself_holds_up_no_change() {
+    let mut register = under_rules(register::RULES);
+    let now = register.clouds.wall().0;
+    for (to, kind) in PAIR.into_iter().zip(["outage", "other"]) {
+        propose(&mut register, to, kind, now);
+
+        // gcp votes for it in a log that no correct cloud gets, and has the proof made by a copy that mirrors that log.
+        let (mut liar, content) = (Liar::new(&register, "gcp"), proposal(kind, "gcp", now));
+        let (ids, copy) = (vec![content.key.id().parse().unwrap()], format!("{to}-twin"));
+        register.clouds.twin(to);
+        liar.vote(&register, content);
+        liar.show(&mut register, &copy);
+        let (cloud, state) = &register.clouds.clouds[&copy];
+        let proof = register::driver::prove_votes(state, &cloud.records, &id(to), &ids).unwrap().remove(0);
+
+        let other = if to == "aws" { "azure" } else { "aws" };
+        assert!(proof.verify(register.at(to), &id(other)).is_some(), "a correct peer could pass it on");
+        let votes = Vec::from_iter(proof.verify(register.at(to), &id("gcp")));
+        register.clouds.order(to, register::driver::Input::Items { ids, votes });
+    }
+
+    let change = register.add_account("aws");
+    register.time_to_execute(&PAIR, &change, |_| ());
+}
+
+#[test]
 fn a_leader_cannot_list_a_proposal_that_only_it_has_voted_for() {
     let mut register = under_rules(register::RULES);
     let (mut liar, content) = (Liar::new(&register, "aws"), proposal("outage", "gcp", register.clouds.wall().0));

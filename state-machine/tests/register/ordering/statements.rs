@@ -90,6 +90,23 @@ fn a_block_that_was_offered_before_a_rotation_is_signed_again() {
 }
 
 #[test]
+fn a_cloud_follows_two_complaints_whose_signers_have_both_rotated_their_keys() {
+    let mut register = under_rules(register::RULES);
+    register.change_of_followers();
+    register.clouds.passed += 1_000;
+    for from in FOLLOWERS {
+        register.clouds.work(from);
+        register.deliver(from, "aws", &register.clouds.message(from));
+    }
+
+    FOLLOWERS.iter().for_each(|at| drop(register.clouds.rekey(at, true).unwrap()));
+    register.clouds.learn_signers("azure");
+    register.clouds.send_log(&id("gcp"), "gcp", "azure");
+    register.clouds.show_message("aws", "azure", &register.clouds.message("aws"));
+    assert_eq!(register.at("azure").register().term().map(|term| term.number), Some(1));
+}
+
+#[test]
 fn a_peer_shows_an_old_copy_the_statements_that_it_has_forgotten() {
     let mut register = under_rules(register::RULES);
     register.clouds.twin("gcp");

@@ -167,12 +167,17 @@ fn a_change_that_root_keys_signed_is_executed_under_the_keys_at_its_height() {
     assert_eq!(in_force(records, &clouds.genesis).as_ref(), Ok(&clouds.chain));
     assert!(!is_accepted(&mut register, &old, "c") && is_accepted(&mut register, &new, "d"));
 
-    replace_in(&mut register, "gcp");
+    register.clouds.replace("gcp");
+    register.clouds.exchange(&NAMES);
+    register.pass("gcp", register::MAX_WAIT_MS);
+    assert_healthy(&register.clouds);
     assert_same_results(&mut register);
-    assert_eq!(
-        ["a", "b", "c", "d"].map(|it| register.object("gcp", "account", it).is_some()),
-        [true, false, false, true]
-    );
+
+    // Expiry is no refusal: the successor waits for "b" again, whose keys are in force by now.
+    let height = |kind, name| register.object("gcp", kind, name).map(|object| object.height);
+    let [a, b, c, d] = ["a", "b", "c", "d"].map(|name| height("account", name));
+    assert!(a.is_some() && [a, height(ROOT_UPDATE, "1"), d, b].is_sorted_by(|earlier, later| earlier < later));
+    assert_eq!(c, None);
 }
 
 #[test]

@@ -425,7 +425,8 @@ impl Tamper for Mutator {
             Message::Reply(Reply::Register(orders)) => {
                 let Some(node) = self.node() else { return frame };
                 let _ = node.core.replica.read(|view| {
-                    Ok(orders.report.statements.retain(|it| !view.state.register().has_forgotten(view.state, it)))
+                    orders.report.statements.retain(|it| !view.state.register().has_forgotten(view.state, it));
+                    Ok(())
                 });
             }
             Message::Request(Request::Hello { .. }) => {}

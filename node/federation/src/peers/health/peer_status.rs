@@ -441,7 +441,10 @@ const RENEW: &str = "stop its nodes and run `tercetd renew` to open a new epoch 
                      convicted, run `tercetd renew --replace` instead; see docs/operate/replacing.md";
 
 fn judge_statement(shared: &Shared, by: &CloudId, signed: &Signed) -> Result<Option<String>, Fatal> {
-    let is_forgotten = shared.replica.read(|view| Ok(view.state.register().has_forgotten(view.state, signed)))?;
+    // A convicted cloud's statements count for nothing, so it has none to contradict.
+    let is_forgotten = shared.replica.read(|view| {
+        Ok(view.state.register().has_forgotten(view.state, signed) && !view.state.is_flagged(&shared.me))
+    })?;
     Ok(is_forgotten.then(|| {
         format!("cloud {by} holds a later statement of ours about the register than we know: this cloud lost or restored old state; {RENEW}")
     }))

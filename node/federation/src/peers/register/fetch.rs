@@ -24,7 +24,7 @@ use tokio::time::sleep;
 /// while the same things stay missing.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const MAX_PAUSE: Duration = Duration::from_millis(640);
-/// The pause after proofs of votes, which every replica verifies while it applies them.
+/// The pause after a request for proofs of votes, which are costly to verify.
 const VOTES_PAUSE: Duration = Duration::from_millis(160);
 const ASK_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -73,14 +73,15 @@ pub(super) async fn run(shared: Arc<Shared>, cloud: CloudId) -> Result<(), Fatal
             false if has_gained => Duration::ZERO,
             false => FIRST_PAUSE,
         };
-        if fetcher.items(&asked.items).await? {
+        if !asked.items.is_empty() {
+            fetcher.items(&asked.items).await?;
             pause = pause.max(VOTES_PAUSE);
         }
     }
 }
 
-/// Each method returns whether it has committed something.
 impl Fetcher<'_> {
+    /// Returns whether it has committed any, as does the next.
     async fn blocks(&self, wanted: Option<BlockId>) -> bool {
         let Some(mut wanted) = wanted else { return false };
         let Ok(above) = self.shared.replica.read(|view| Ok(view.state.register().sealed())) else { return false };
@@ -116,18 +117,27 @@ impl Fetcher<'_> {
         Ok(())
     }
 
-    async fn items(&self, ids: &[Hash]) -> Result<bool, Fatal> {
-        if ids.is_empty() {
-            return Ok(false);
-        }
+    async fn items(&self, ids: &[Hash]) -> Result<(), Fatal> {
         let mut ids = ids[..ids.len().min(MAX_CHANGES)].to_vec();
-        let Some(votes) = self.shared.request(self.cloud, AskVotes(ids.clone()), ASK_TIMEOUT).await else {
-            return Ok(false);
+        let Some(proofs) = self.shared.request(self.cloud, AskVotes(ids.clone()), ASK_TIMEOUT).await else {
+            return Ok(());
         };
 
+        let mut votes = Vec::new();
+        for proof in proofs {
+            votes.extend(self.shared.replica.read(|view| Ok(proof.verify(view.state, self.cloud)))?);
+            tokio::task::consume_budget().await;
+        }
+
         // The votes have usually come with the logs meanwhile.
-        self.shared.replica.read(|view| Ok(ids.retain(|id| !view.state.register().is_waiting(id))))?;
-        Ok(!ids.is_empty() && self.shared.order(Input::Items { ids, votes }).await)
+        self.shared.replica.read(|view| {
+            ids.retain(|id| !view.state.register().is_waiting(id));
+            Ok(())
+        })?;
+        if !ids.is_empty() {
+            self.shared.order(Input::Items { ids, votes }).await;
+        }
+        Ok(())
     }
 
     async fn ask_for_bodies(&self, tags: &[Tag]) -> Option<Vec<PackedBody>> {

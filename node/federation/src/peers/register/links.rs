@@ -1,24 +1,31 @@
-//! Tells the protocol how long a round trip takes, and which peers are gone. Only its timers depend on that.
+//! Tells the protocol how long a round trip takes, and which peers are gone. Only its timers depend on that. Also raises
+//! the alert for clocks that are too far apart, because a proposal then gets no second vote, and nothing is seen to wait.
 
 use super::changed;
 use crate::peers::Shared;
-use crate::peers::frames::Question;
 use crate::peers::health::peer_status::Link;
+use crate::peers::replication::admission::Refused;
+use crate::peers::requests::CloudRequest;
 use futures::future::join_all;
+use serde::{Deserialize, Serialize};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use tercet_core::alerts::Severity;
 use tercet_core::genesis::CLOUDS;
 use tercet_core::ids::CloudId;
+use tercet_core::ordering::MAX_SKEW_MS;
 use tercet_core::records::Fatal;
 use tercet_core::register::driver::{Input, Links};
+use tercet_core::time::WallMillis;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 /// A peer is suspected after so long without a connection, or without an answer.
 const UNCONNECTED: Duration = Duration::from_millis(300);
 const SILENT: Duration = Duration::from_secs(1);
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval between pings while the register is busy.
 const PING_EVERY: Duration = Duration::from_secs(1);
 /// Each cloud commits once when it receives a statement, and once when it has signed its own.
@@ -34,6 +41,30 @@ struct Contact {
     /// The time that the last ping took, unless the peer is suspected since.
     ping: Option<Duration>,
     is_suspect: bool,
+    /// Whether its clock was then too far from this node's.
+    is_skewed: bool,
+}
+
+/// A ping, which waits in the same queues as the protocol's messages.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct AskTime;
+
+impl CloudRequest for AskTime {
+    const TOPIC: &'static str = "register/time";
+    type Answer = WallMillis;
+
+    fn admit(&mut self) -> Result<(), Refused> {
+        Ok(())
+    }
+
+    /// The time is only compared, for an alert.
+    fn admit_answer(_: &mut Self::Answer) -> Result<(), Refused> {
+        Ok(())
+    }
+
+    async fn answer(self, shared: &Shared, _: &CloudId) -> Self::Answer {
+        shared.env.wall.now()
+    }
 }
 
 pub(super) async fn run(shared: Arc<Shared>) -> Result<(), Fatal> {
@@ -57,6 +88,7 @@ async fn report(shared: &Shared, mut watched: watch::Receiver<[Contact; CLOUDS]>
     loop {
         changed(&mut watched).await;
         let contacts = *watched.borrow_and_update();
+        alert(shared, &contacts);
         let known = shared.replica.read(|view| Ok(view.state.register().links()))?.unwrap_or_default();
 
         // The nearer peer counts, so that a faulty one cannot lengthen the timeout.
@@ -76,26 +108,43 @@ async fn report(shared: &Shared, mut watched: watch::Receiver<[Contact; CLOUDS]>
     }
 }
 
+/// Raises the alert if a peer answers, and none that does has a clock near this node's.
+fn alert(shared: &Shared, contacts: &[Contact; CLOUDS]) {
+    let answering = Vec::from_iter(contacts.iter().filter(|contact| contact.ping.is_some()));
+    let message = (!answering.is_empty() && answering.iter().all(|contact| contact.is_skewed)).then(|| {
+        format!(
+            "the clock of cloud {} is more than five minutes from that of each cloud that answers, so it takes no part in \
+             changes and failovers; correct the clocks that `tercet status` names",
+            shared.me
+        )
+    });
+    shared.replica.local_alerts().while_leading().set("register", "clocks", Severity::High, message);
+}
+
 async fn watch_peer(shared: &Shared, cloud: &CloudId, contacts: &Contacts) {
     let set = |contact| contacts.send_modify(|all| all[shared.position_of(cloud)] = contact);
-    let suspect = || set(Contact { ping: None, is_suspect: true });
+    let suspect = || set(Contact { is_suspect: true, ..Contact::default() });
 
     let mut steps = shared.replica.register_steps();
     loop {
         let link = if_late(UNCONNECTED, connection(shared, cloud), suspect).await;
 
-        // Any peer answers a request for no bodies. It waits in the same queues as the protocol's messages.
         let asked = Instant::now();
-        if if_late(SILENT, link.ask(Question::Bodies(Vec::new())), suspect).await.is_none() {
-            sleep(super::RETRY).await;
+        let Some(time) = if_late(SILENT, shared.request(cloud, AskTime, PING_TIMEOUT), suspect).await else {
+            // A lost connection ends the pause, because the peer is suspected only some time after that.
+            let _ = timeout(PING_EVERY, link.wishes.closed()).await;
             continue;
-        }
-        set(Contact { ping: Some(asked.elapsed()), is_suspect: false });
+        };
+        let is_skewed = time.0.abs_diff(shared.env.wall.now().0) > MAX_SKEW_MS;
+        set(Contact { ping: Some(asked.elapsed()), is_suspect: false, is_skewed });
 
+        // A corrected clock must end the alert, even if nothing else happens.
         let busy = async {
             sleep(PING_EVERY).await;
             steps.mark_unchanged();
-            changed(&mut steps).await;
+            if !is_skewed {
+                changed(&mut steps).await;
+            }
         };
         tokio::select! {
             biased;

@@ -13,7 +13,7 @@
 
 mod exchange;
 pub(crate) mod fetch;
-mod links;
+pub(crate) mod links;
 pub(super) mod sign;
 mod tick;
 

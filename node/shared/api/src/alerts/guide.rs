@@ -98,6 +98,7 @@ pub const GUIDE: &[&str] = &[
     "notifications.toml.invalid",
     "openings.json.invalid",
     "PEER.unreachable",
+    "register.clocks",
     "register.stopped",
     "register.stuck",
     "register.time-ahead",

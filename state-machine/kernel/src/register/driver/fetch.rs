@@ -199,7 +199,9 @@ impl Host<'_, '_> {
             let wanted = orderer.wanted(peer, self)?.blocks;
             let fetch = &mut self.register.driver.fetches[peer];
             if fetch.target().is_none_or(|target| !wanted.contains(&target)) {
-                *fetch = Fetch::default();
+                while fetch.pages > 0 {
+                    fetch.pop(self.tx.records, peer);
+                }
                 let Some(lowest) = wanted.first() else { return Ok(has_more) };
                 fetch.target = *lowest;
                 fetch.push(self.tx.records, peer, lowest);

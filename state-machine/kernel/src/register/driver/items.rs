@@ -1,6 +1,6 @@
 //! The changes and proposals that a block may list (ordering.md, "Items").
 
-use super::votes::{self, ProvenVote};
+use super::votes::{self, VerifiedVote};
 use crate::base::ids::{EventKey, Hash, Tag};
 use crate::base::records::{Fatal, Records};
 use crate::base::time::Millis;
@@ -173,11 +173,10 @@ impl Register {
         tx: &mut Tx<'_>,
         kinds: &dyn Kinds,
         ids: &[Hash],
-        proofs: &[ProvenVote],
+        proven: &[VerifiedVote],
     ) -> Result<(), Fatal> {
-        let proven = votes::verified(tx.ledger, proofs);
         for id in ids.iter().take(MAX_CHANGES) {
-            if votes::has_quorum(tx, id, &proven)? {
+            if votes::has_quorum(tx, id, proven)? {
                 self.take_agreed_motion(tx, *id)?;
             } else if !self.waits(tx.records, id)? && self.admissible_bytes(tx, kinds, id)?.is_some() {
                 self.take_change(tx, kinds, &change::key(CHANGES, id))?;

@@ -22,7 +22,7 @@ pub(super) use blocks::seal_at;
 pub use blocks::{AnyBlock, ancestors};
 pub use fetch::{MAX_SENT_BLOCKS, Wants};
 pub use reports::{Admission, Message};
-pub use votes::{MAX_PROVEN_VOTES, ProvenVote, prove_votes};
+pub use votes::{MAX_PROVEN_VOTES, ProvenVote, VerifiedVote, prove_votes};
 
 use super::apply::Register;
 use crate::base::genesis::{CLOUDS, CloudSet};
@@ -55,8 +55,8 @@ pub enum Input {
     Blocks { peer: usize, blocks: Vec<AnyBlock> },
     /// Bodies among [`Wants::listed`], whose form and signatures the leader has checked.
     Listed(Vec<PackedBody>),
-    /// [`Wants::items`], with a peer's proofs of the votes for proposals. Every replica verifies those.
-    Items { ids: Vec<Hash>, votes: Vec<ProvenVote> },
+    /// [`Wants::items`], with the votes for proposals that the peer has proven.
+    Items { ids: Vec<Hash>, votes: Vec<VerifiedVote> },
 }
 
 /// The Raft leader's view of the other clouds. Only timers depend on it.

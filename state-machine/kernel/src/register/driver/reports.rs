@@ -169,6 +169,9 @@ impl Register {
 
     pub fn admission(&self, ledger: &Ledger, peer: usize) -> Admission {
         let cloud = |at: usize| &ledger.genesis.voters[at].cloud;
+
+        // No serial is in use for this cloud itself, so its own earlier signatures still vouch. A peer may relay two
+        // complaints after both their signers have rotated their keys, and this cloud must then follow.
         let keys = |at| Some((*ledger.memory.current.get(cloud(at))?, ledger.serial_in_use(cloud(at)).unwrap_or(0)));
         let orderer = self.driver.orderer.as_ref();
 

@@ -1,11 +1,11 @@
 //! The votes for a proposal. They are votes on its event, so they reach a cloud in the voters' logs. A faulty cloud can
 //! show its vote to the leader alone, and the leader then proves it to the follower.
 
-use crate::base::ids::{CloudId, Hash};
+use crate::base::ids::{CloudId, EpochId, Hash};
 use crate::base::opening::Opening;
 use crate::base::records::{Fatal, Records};
 use crate::base::signer_set::SignerSet;
-use crate::base::transparency::{Verdict, Vote};
+use crate::base::transparency::{Origin, Verdict, Vote};
 use crate::finality::events::{EventRecord, RecordedVote};
 use crate::finality::evidence::Statement;
 use crate::finality::ledger::{self, Ledger, Tx};
@@ -14,7 +14,7 @@ use crate::register::{LINKS, MOTIONS, Register, change, motion};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The most proofs in one answer, and in one Raft command.
+/// The most proofs in one answer.
 pub const MAX_PROVEN_VOTES: usize = 128;
 
 /// A vote under its cloud's checkpoint, with the keys that signed that.
@@ -24,16 +24,49 @@ pub struct ProvenVote {
     pub signers: SignerSet,
 }
 
-/// Whether this cloud can prove a vote to a peer, or has cast it. The vote must be of its cloud's current epoch, so
-/// that a predecessor's keys never count beside its successor's.
+/// A vote whose proof the Raft leader has verified.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VerifiedVote {
+    cloud: CloudId,
+    epoch: EpochId,
+    vote: Vote,
+}
+
+impl ProvenVote {
+    /// Verifies the proof that the peer `from` has sent of the third cloud's vote.
+    pub fn verify(&self, ledger: &Ledger, from: &CloudId) -> Option<VerifiedVote> {
+        let Self { vote, signers } = self;
+        let Origin { cloud, epoch, .. } = &vote.note.body.origin;
+
+        // A proof is not stored, so this cloud cannot pass it on. If a faulty peer could prove its own vote, the other
+        // peer would never learn of that, and would refuse every block of this cloud that lists the proposal.
+        if (cloud == from && !mutant!(PeerProvesOwnVote)) || *cloud == ledger.me {
+            return None;
+        }
+
+        signers.check_under(&ledger.roots).ok()?;
+        vote.note.verify_trusted(&ledger.fed, &[ledger.opening_of(epoch)?.clone(), signers.clone().into()]).ok()?;
+        Some(VerifiedVote {
+            cloud: cloud.clone(),
+            epoch: *epoch,
+            vote: vote.vote().filter(|_| vote.is_proven())?.clone(),
+        })
+    }
+}
+
+/// Only the votes of a cloud's current epoch count, so that a predecessor's keys never count beside its successor's.
+fn is_current(ledger: &Ledger, cloud: &CloudId, epoch: &EpochId) -> bool {
+    ledger.memory.current.get(cloud) == Some(epoch) && !ledger.is_retired(epoch)
+}
+
+/// Whether this cloud can prove a vote to a peer, or has cast it.
 fn is_provable(ledger: &Ledger, vote: &RecordedVote) -> bool {
-    let is_current = ledger.memory.current.get(&vote.cloud) == Some(&vote.epoch) && !ledger.is_retired(&vote.epoch);
     let is_covered = || ledger.note_in(&vote.cloud, &vote.epoch).is_some_and(|note| vote.index < note.body.size);
-    is_current && vote.branch.is_none() && (vote.cloud == ledger.me || is_covered())
+    is_current(ledger, &vote.cloud, &vote.epoch) && vote.branch.is_none() && (vote.cloud == ledger.me || is_covered())
 }
 
 /// Whether a quorum has voted for a proposal that this cloud holds. `proven` has further votes.
-pub(in crate::register) fn has_quorum(tx: &Tx<'_>, id: &Hash, proven: &[(CloudId, Vote)]) -> Result<bool, Fatal> {
+pub(in crate::register) fn has_quorum(tx: &Tx<'_>, id: &Hash, proven: &[VerifiedVote]) -> Result<bool, Fatal> {
     let ledger = &*tx.ledger;
     let Some(tenant) = ledger.tenant(&own(LINKS)) else { return Ok(false) };
     let tag = tenant.secret.tag(&ledger.fed, &tenant.id, &change::key(MOTIONS, id));
@@ -41,7 +74,8 @@ pub(in crate::register) fn has_quorum(tx: &Tx<'_>, id: &Hash, proven: &[(CloudId
     let Some(content) = record.contents.first().map(|it| tenant.secret.salted_content(it)) else { return Ok(false) };
 
     let mirrored = record.votes.iter().filter(|it| is_provable(ledger, it)).map(|it| (&it.cloud, &it.vote));
-    let votes = mirrored.chain(proven.iter().map(|(cloud, vote)| (cloud, vote)));
+    let proven = proven.iter().filter(|it| is_current(ledger, &it.cloud, &it.epoch));
+    let votes = mirrored.chain(proven.map(|it| (&it.cloud, &it.vote)));
     let agreeing = votes.filter(|(_, vote)| (vote.tag, vote.verdict, vote.content) == (tag, Verdict::Confirm, content));
     Ok(ledger.genesis.is_quorum(ledger.genesis.set(agreeing.map(|(cloud, _)| cloud))) || mutant!(MotionOfOneCloud))
 }
@@ -81,20 +115,6 @@ fn agrees(ledger: &Ledger, record: &EventRecord, vote: &RecordedVote) -> bool {
     let salted =
         ledger.tenant(&own(LINKS)).zip(record.contents.first()).map(|(it, hash)| it.secret.salted_content(hash));
     vote.verdict() == Verdict::Confirm && salted == Some(vote.vote.content)
-}
-
-/// The votes that these proofs show, each with its cloud. Only a cloud's current epoch counts.
-pub(super) fn verified(ledger: &Ledger, proofs: &[ProvenVote]) -> Vec<(CloudId, Vote)> {
-    let verify = |ProvenVote { vote, signers }: &ProvenVote| {
-        let origin = &vote.note.body.origin;
-        let is_current = ledger.memory.current.get(&origin.cloud) == Some(&origin.epoch);
-        let epoch = ledger.opening_of(&origin.epoch).filter(|_| is_current && !ledger.is_retired(&origin.epoch))?;
-
-        signers.check_under(&ledger.roots).ok()?;
-        vote.note.verify_trusted(&ledger.fed, &[epoch.clone(), signers.clone().into()]).ok()?;
-        Some((origin.cloud.clone(), vote.vote().filter(|_| vote.is_proven())?.clone()))
-    };
-    proofs.iter().take(MAX_PROVEN_VOTES).filter_map(verify).collect()
 }
 
 impl Register {
