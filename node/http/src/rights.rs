@@ -189,6 +189,9 @@ impl Caller {
             Demand::Account => return Ok(()),
             Demand::Tenant(tenant, right) if self.may(tenant, *right) => return Ok(()),
             Demand::Object(id, right) if self.may_on(id, *right) => return Ok(()),
+            Demand::Tenant(tenant, _) if tenant.is_reserved() => {
+                return self.expect_administrator(&format!("use the tenant {tenant}, which holds Tercet's own events"));
+            }
             Demand::Object(_, Right::Viewer) => "the viewer right on that tenant, or on that part of it",
             Demand::Object(..) => "the operator right on that tenant, or on that part of it",
             Demand::Tenant(_, Right::Viewer) => "the viewer right on that tenant",

@@ -140,7 +140,7 @@ impl Proof {
 
         // A seal covers every ancestor, and each block names its parent by hash.
         if self.blocks.array_windows().any(|[child, parent]| child.parent != parent.id()) {
-            return refuse("a block is not the parent of the one before it");
+            return refuse("its blocks form no chain, so it is damaged or forged");
         }
         let change = sha256(&self.payload);
         let Some(index) = own.items.iter().position(|item| *item == change) else {
@@ -149,8 +149,14 @@ impl Proof {
 
         let roots = trust.roots();
         let accept = Statement::Accept(sealed.id());
-        if !self.seal.iter().all(|it| it.statement == accept && it.is_attributable(&roots, &trust.openings)) {
-            return refuse("the seal has a statement that is no accept of the first block by keys of the trust bundle");
+        if self.seal.iter().any(|it| it.statement != accept) {
+            return refuse("the seal has a statement that is no accept of the first block");
+        }
+        if !self.seal.iter().all(|it| it.is_attributable(&roots, &trust.openings)) {
+            return refuse(
+                "keys of the trust bundle have not signed the seal; check that the bundle is this cluster's, and if a \
+                 cloud was renewed since, get a newer trust bundle",
+            );
         }
 
         if !self.seal.is_sorted_by(|one, other| one.cloud < other.cloud) {

@@ -6,7 +6,7 @@ use crate::base::ids::Hash;
 use crate::base::records::{Fatal, Records};
 use crate::base::time::{Millis, WallMillis};
 use crate::finality::ledger::Ledger;
-use crate::ordering::{MAX_SKEW_MS, Stage, Term};
+use crate::ordering::{MAX_SKEW_MS, Orderer, Stage, Term};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -57,7 +57,7 @@ impl fmt::Display for Wait {
 impl Register {
     /// This cloud's term, unless the register is unused.
     pub fn term(&self) -> Option<Term> {
-        self.driver.orderer.as_ref().map(|orderer| orderer.term())
+        self.driver.orderer.as_ref().map(Orderer::term)
     }
 
     pub fn position(&self) -> Position {

@@ -57,6 +57,10 @@ pub struct History {
 }
 
 pub async fn run(globals: &Globals, command: &History) -> Result<(), Failure> {
+    if command.certificate.is_some() && command.certificate == command.position {
+        return Err(Failure::usage("--certificate and --position name the same file; name two".to_owned()));
+    }
+
     let cluster = Cluster::of(globals)?;
     let id = cluster.id(&command.kind, command.name.as_deref())?;
     // One extra version is fetched, to compute the changes of the oldest version shown.
@@ -93,7 +97,7 @@ pub async fn run(globals: &Globals, command: &History) -> Result<(), Failure> {
         let position = command.position.as_ref().map(|out| (out, Proof::Position(&wanted.change)));
         for (out, proof) in certificate.into_iter().chain(position) {
             let bytes = fetch_proof(globals, &cluster.context, &cluster.client, &globals.reading(), proof).await?;
-            output::file(out, &bytes)?;
+            output::binary(&bytes, Some(out))?;
         }
     }
     if globals.is_json() {

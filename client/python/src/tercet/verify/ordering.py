@@ -76,7 +76,8 @@ def read_block_statement(r: Reader, trust: Trust) -> Statement:
     signatures = [(r.text(48), r.raw(64)) for _ in r.count(9)]
 
     require(list(trust.weights)[index : index + 1] == [cloud], "a statement names two clouds")
-    require(trust.epochs.get((cloud, epoch), [None])[0] == number, "a statement of an unknown epoch")
+    is_known = trust.epochs.get((cloud, epoch), [None])[0] == number
+    require(is_known, "a statement of an unknown epoch; get a newer trust bundle of this cluster")
     term = block.term
     require(term and term.epochs[index] == number, "a statement is signed in another era than its block's")
     assert term is not None

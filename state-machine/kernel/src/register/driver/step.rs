@@ -1,6 +1,7 @@
 //! One step of the ordering protocol, inside one Raft command.
 
 use super::chain::Host;
+use super::fetch::Fetch;
 use super::{DRIVER, Input, blocks, era, me, stated_height};
 use crate::base::genesis::CLOUDS;
 use crate::base::records::Fatal;
@@ -223,7 +224,7 @@ impl Host<'_, '_> {
         let executed_in = self.executed().block.term().map(|term| term.era);
         let driver = &mut self.register.driver;
 
-        let fetched = driver.fetches.iter().filter_map(|fetch| fetch.target());
+        let fetched = driver.fetches.iter().filter_map(Fetch::target);
         let heights = fetched.chain([orderer.certified()]).map(|block| stated_height(block.rank));
         driver.certified_height = heights.max().unwrap_or(0);
 

@@ -58,7 +58,7 @@ pub(super) fn base(tx: &Tx<'_>, tip: Place) -> u64 {
 
 /// Whether a leader keeps its last number for a block that cannot fail.
 fn has_fallback(tx: &Tx<'_>) -> Result<bool, Fatal> {
-    Ok(has_seal_rules(tx.records)?)
+    has_seal_rules(tx.records)
 }
 
 /// How many of the last numbers of the allowed jump only a leader uses. It can thus always write above its follower's

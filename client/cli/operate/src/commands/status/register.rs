@@ -32,7 +32,10 @@ fn leader(reports: &[(CloudId, RegisterStatus)]) -> Option<String> {
     all.iter().enumerate().find_map(|(at, one)| {
         let other = all[at + 1..].iter().find(|other| (&other.leader, other.term) == (&one.leader, one.term))?;
         let (height, sealed) = (grouped(other.height), grouped(one.sealed.min(other.sealed)));
-        Some(format!("{} orders the changes (term {}): {height} blocks, {sealed} sealed\n", one.leader, one.term))
+        let RegisterStatus { leader, term, .. } = one;
+        let answers = reports.iter().any(|(cloud, _)| cloud == leader);
+        let does = if answers { "orders the changes" } else { "is the leader, but does not answer" };
+        Some(format!("{leader} {does} (term {term}): {height} blocks, {sealed} sealed\n"))
     })
 }
 
@@ -47,4 +50,7 @@ fn a_leader_is_named_only_if_two_clouds_follow_it() {
 
     assert_eq!(leader(&reports).unwrap(), "azure orders the changes (term 1): 7 blocks, 7 sealed\n");
     assert_eq!(leader(&reports[..2]), None);
+
+    let followers = [report("azure", "aws", 0, 7), report("gcp", "aws", 0, 7)];
+    assert_eq!(leader(&followers).unwrap(), "aws is the leader, but does not answer (term 0): 7 blocks, 7 sealed\n");
 }

@@ -216,7 +216,8 @@ fn unconfirmed(context: &Context, refusal: Problem) -> Problem {
 /// The error for an expired change. A cloud that received the change later may still list it in a block.
 fn expired() -> Problem {
     let detail = format!(
-        "the change has expired: a secret or value that it names did not arrive within {} minutes; sign a new change",
+        "the change has expired: a secret or value that it names did not arrive within {} minutes, or its key no longer \
+         counts; sign a new change",
         MAX_WAIT_MS / 60_000
     );
     Problem::new(Code::ChangeVoid, detail).after_start()
