@@ -353,6 +353,7 @@ kinds! {
         services::VolumeSpec;
         confirmers::ConfirmersSpec;
         queues::QueuePolicySpec;
+        tenants::SeedSpec;
     }
 }
 

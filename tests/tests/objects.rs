@@ -43,6 +43,27 @@ fn key(cluster: &Cluster, account: &str) -> String {
 }
 
 #[test]
+fn two_clouds_create_a_tenant_whose_secret_is_in_no_file() {
+    let mut cluster = Cluster::small();
+    let cli = cluster.cli();
+    cluster.kill_cloud("gcp");
+    cli.run(&["tenant", "create", "shop"]).ok();
+    assert_eq!(cli.json(&["get", "tenant", "shop"])["spec"].get("secret"), None);
+    cli.run(&["event", "submit", "--tenant", "shop", "--id", "pay-1", "--payload", "100"]).ok();
+
+    // Without an account, the file's settings go to each cloud, which keeps its secret.
+    cluster.run_cloud("gcp");
+    let dir = cluster.data_dir();
+    std::fs::rename(dir.join("account.key"), dir.join("mine.key")).unwrap();
+    eventually("gcp has the tenant", LIMIT, || {
+        let shown = cli.run(&["get", "tenant", "shop", "--cloud", "gcp"]);
+        check(shown.code == 0, || shown.stderr.clone())
+    });
+    cli.run(&["tenant", "create", "shop", "--max-pending", "9"]).ok();
+    cli.run(&["event", "submit", "--tenant", "shop", "--id", "pay-2", "--payload", "5", "--wait", "sealed"]).ok();
+}
+
+#[test]
 fn a_file_is_in_force_on_all_clouds_and_the_same_again_changes_nothing() {
     let cluster = Cluster::small();
     let cli = cluster.cli();

@@ -70,19 +70,21 @@ pub fn prepare_from(context: &Context, known: Option<Tenant>, new: &NewTenant) -
         return Ok((tenant, false));
     }
     let key = if new.unsigned { None } else { Some(read_or_make_key(&key_path)?) };
-    Ok((describe(&description, new, key.iter().map(SigningKey::public).collect())?, true))
+    let keys = key.iter().map(SigningKey::public).collect();
+    Ok((describe(&description, new, keys, TenantSecret(random()))?, true))
 }
 
-/// Like `prepare`, for a tenant whose private keys are held elsewhere. No key is generated.
-pub fn prepare_with_keys(context: &Context, new: &NewTenant, keys: Vec<PublicKey>) -> Result<Tenant, Error> {
+/// The description of a tenant that is about to be declared. If there is none, it writes one with these keys, and with
+/// [`TenantSecret::WITHHELD`], because the clouds derive the secret.
+pub fn prepare_declared(context: &Context, new: &NewTenant, keys: Vec<PublicKey>) -> Result<Tenant, Error> {
     let (_, description) = context.tenant_files(&new.id);
-    described(context, &new.id)?.map_or_else(|| describe(&description, new, keys), Ok)
+    described(context, &new.id)?.map_or_else(|| describe(&description, new, keys, TenantSecret::WITHHELD), Ok)
 }
 
-/// Writes the description of a new tenant, with a new secret.
-fn describe(path: &Path, new: &NewTenant, keys: Vec<PublicKey>) -> Result<Tenant, Error> {
+/// Writes the description of a new tenant.
+fn describe(path: &Path, new: &NewTenant, keys: Vec<PublicKey>, secret: TenantSecret) -> Result<Tenant, Error> {
     let NewTenant { id, confirm, unsigned, max_pending } = new.clone();
-    let tenant = Tenant { id, secret: TenantSecret(random()), confirm, keys, unsigned, max_pending };
+    let tenant = Tenant { id, secret, confirm, keys, unsigned, max_pending };
     write_secret(path, &to_json(&tenant))?;
     Ok(tenant)
 }

@@ -8,10 +8,11 @@ use crate::steps::{Contest, Side};
 use crate::world::{BOUND_MS, World, tenant};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
+use tercet_core::content::TenantSecret;
 use tercet_core::declared::ObjectId;
 use tercet_core::events::{EventRecord, Level, RecordedVote};
 use tercet_core::genesis::CLOUDS;
-use tercet_core::ids::{CloudId, Hash, Tag};
+use tercet_core::ids::{CloudId, Hash, Tag, TenantId};
 use tercet_core::records::Fatal;
 use tercet_core::register::{self, Progress, link::Place, waits::Position};
 
@@ -105,6 +106,7 @@ pub struct Memory {
     pub clouds: [Reported; CLOUDS],
     outages: BTreeSet<CloudId>,
     sealed_blocks: BTreeMap<u64, Place>,
+    secrets: BTreeMap<TenantId, TenantSecret>,
     events: BTreeMap<u64, History>,
 }
 
@@ -162,6 +164,16 @@ impl Memory {
         self.ensure(Invariant::Running, stopped.is_none(), || format!("{me} stops: {}", stopped.unwrap_or_default()))
     }
 
+    /// Under two secrets an id has two tags, and each can have its own SEALED content.
+    fn check_tenants(&mut self, cloud: &Cloud) -> Result<(), Fault> {
+        for tenant in cloud.state.tenants() {
+            let agrees = *self.secrets.entry(tenant.id.clone()).or_insert(tenant.secret.clone()) == tenant.secret;
+            let why = || format!("{} has a second secret of tenant {}", cloud.id(), tenant.id);
+            self.ensure(Invariant::Levels, agrees, why)?;
+        }
+        Ok(())
+    }
+
     fn check_levels(&mut self, at: usize, me: &CloudId, event: u64, record: &EventRecord) -> Result<(), Fault> {
         let level = record.level;
         let before = self.clouds[at].levels.insert(event, level).unwrap_or(Level::Pending);
@@ -195,6 +207,7 @@ impl World {
             }
 
             memory.check_register(at, cloud)?;
+            memory.check_tenants(cloud)?;
             self.check_outages(at)?;
             self.check_events(at)?;
             self.check_cloud(&self.clouds[at])?;

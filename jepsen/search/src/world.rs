@@ -7,7 +7,7 @@ use crate::steps::{
     Act, Burst, Claim, Clock, Contest, How, Prefix, Renewal, Side, Step, Subject, Successor, To, Whose,
 };
 use serde::Serialize;
-use tercet_core::change::{Change, Operation};
+use tercet_core::change::{Change, Operation, secret_content};
 use tercet_core::command::Command;
 use tercet_core::content::{Content, TenantSecret};
 use tercet_core::declared::ObjectId;
@@ -18,8 +18,8 @@ use tercet_core::ids::{CloudId, EventKey, Hash, RequestId, TenantId};
 use tercet_core::mirrors::LogChunk;
 use tercet_core::register::{self, motion::DesiredState};
 use tercet_core::roots::RootSignature;
-use tercet_core::rules::{LATE_SUCCESSORS_SINCE, PEERS_SINCE};
-use tercet_core::tenants::{self, Confirm, Tenant, TenantSignature};
+use tercet_core::rules::{LATE_SUCCESSORS_SINCE, PEERS_SINCE, SEED_SINCE};
+use tercet_core::tenants::{self, Confirm, SEED, Tenant, TenantSignature};
 use tercet_core::time::DAY_MS;
 
 pub const NAMES: [&str; CLOUDS] = ["aws", "azure", "gcp"];
@@ -122,17 +122,27 @@ impl World {
         }
         world.exchange(true)?;
 
-        world.submit_change(
-            0,
-            "ann",
-            &[("account", "ann", &account_of("ann")), ("administrators", "cluster", r#"{"accounts":["ann"]}"#)],
-        )?;
-        let is_sealed = |world: &Self| Ok(world.clouds.iter().all(|it| it.state.register().sealed() > 0));
-        if !world.run(BOUND_MS, is_sealed)? {
-            return Err(Invariant::Progress.broken("three correct clouds do not seal their first block"));
+        let administrators = ("administrators", "cluster", r#"{"accounts":["ann"]}"#);
+        world.seal_change(&[("account", "ann", &account_of("ann")), administrators])?;
+        if world.has_seed() {
+            let seed = secret_content(&[5; 32]);
+            let spec = serde_json::json!({ "secret": seed.key.id() }).to_string();
+            world.submit(0, "ann", seed)?;
+            world.seal_change(&[(SEED, "cluster", &spec)])?;
         }
         world.corrupt();
         Ok(world)
+    }
+
+    fn seal_change(&mut self, puts: &[(&str, &str, &str)]) -> Result<(), Fault> {
+        let before = self.clouds[0].state.register().sealed();
+        self.submit_change(0, "ann", puts)?;
+
+        let is_sealed = |world: &Self| Ok(world.clouds.iter().all(|it| it.state.register().sealed() > before));
+        match self.run(BOUND_MS, is_sealed)? {
+            true => Ok(()),
+            false => Err(Invariant::Progress.broken("three correct clouds do not seal their first blocks")),
+        }
     }
 
     /// A cloud without state, which opens the epoch with this number. The operator has given it the `known` keys.
@@ -356,10 +366,19 @@ impl World {
         Ok(id)
     }
 
-    /// Submits a change that creates the account with this name.
+    fn has_seed(&self) -> bool {
+        self.setup.rules.0 >= SEED_SINCE
+    }
+
+    /// Submits a change that creates the account with this name, and a tenant if the cluster has a seed.
     pub fn change(&mut self, at: usize, name: &str) -> Result<Hash, Fault> {
         self.account = name.into();
-        self.submit_change(at, "ann", &[("account", name, &account_of(name))])
+        let (account, tenant) = (account_of(name), format!("tenant-{name}"));
+        let mut puts = vec![("account", name, account.as_str())];
+        if self.has_seed() {
+            puts.push(("tenant", &tenant, r#"{"confirm":"auto","keys":[],"maxPending":1,"unsigned":true}"#));
+        }
+        self.submit_change(at, "ann", &puts)
     }
 
     pub fn event(&mut self, at: usize, contest: Contest) -> Result<EventKey, Fault> {

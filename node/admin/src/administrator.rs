@@ -1,6 +1,6 @@
 //! Creates the first administrator account for whoever starts a cluster. The clouds' root keys authorize it, and the
 //! cluster's admin token becomes its first token. The account then declares the default tenant, so that a renewed cloud
-//! recovers both automatically.
+//! recovers both automatically, and creates the cluster's seed.
 
 use super::create::ROOTS;
 use super::root_keys;
@@ -14,7 +14,7 @@ use tercet_core::ids::{Hash, RequestId};
 use tercet_core::register::change::{Change, Operation, secret_content};
 use tercet_core::roots::RootSignature;
 use tercet_core::signature::SigningKey;
-use tercet_core::tenants::{Tenant, TenantSignature, TenantSpec};
+use tercet_core::tenants::{SEED, SeedSpec, Tenant, TenantSignature, TenantSpec};
 use tercet_core::time::WallMillis;
 use tercetd_host::env::{Entropy, Os};
 use tercetd_host::keys::{self, make_signing_key, read_private, write_signing_key};
@@ -48,19 +48,26 @@ pub fn first(dir: &Path, genesis: &Genesis) -> Result<Option<Value>> {
         }
     }
     let weight: u64 = change.roots.iter().map(|root| genesis.weight(&root.cloud)).sum();
-    (weight >= u64::from(genesis.quorum)).then(|| request(genesis, &key, &change, None)).transpose()
+    (weight >= u64::from(genesis.quorum)).then(|| request(genesis, &key, &change, &[])).transpose()
 }
 
-/// Builds the request that declares the default tenant, which until then exists only on each cloud separately.
+/// Builds the request that creates the seed, and declares the default tenant, which until then exists only on each
+/// cloud separately.
 pub fn tenant(dir: &Path, genesis: &Genesis) -> Result<Value> {
     let key = root_keys::read(&dir.join(KEY))?;
     let tenant: Tenant = serde_json::from_slice(&read_private(&dir.join("tenants/default.json"))?)?;
     let secret = tenant.secret.0;
-    let named: Hash = secret_content(&secret).key.id().parse()?;
     let Tenant { id, confirm, keys, unsigned, max_pending, .. } = tenant;
-    let spec = TenantSpec { confirm, keys, max_pending, secret: named, unsigned };
-    let change = change(&key, [("tenant", id.as_str(), serde_json::to_value(spec)?)], "the cluster was started")?;
-    request(genesis, &key, &change, Some(secret))
+    let spec = TenantSpec { confirm, keys, max_pending, secret: Some(event_id(&secret)?), unsigned };
+
+    let seed = keys::random(&Os);
+    let puts = [("tenant", id.as_str(), json!(spec)), (SEED, CLUSTER, json!(SeedSpec { secret: event_id(&seed)? }))];
+    request(genesis, &key, &change(&key, puts, "the cluster was started")?, &[secret, seed])
+}
+
+/// The id by which an object names a secret.
+fn event_id(secret: &[u8; 32]) -> Result<Hash> {
+    Ok(secret_content(secret).key.id().parse()?)
 }
 
 fn change<'a>(
@@ -79,12 +86,11 @@ fn change<'a>(
     Ok(Change { after: 0, key, nonce, operations, roots: Vec::new(), why: why.into() })
 }
 
-fn request(genesis: &Genesis, key: &SigningKey, change: &Change, secret: Option<[u8; 32]>) -> Result<Value> {
+fn request(genesis: &Genesis, key: &SigningKey, change: &Change, secrets: &[[u8; 32]]) -> Result<Value> {
     let sign = |content: Hash| key.checked(|key| TenantSignature::sign(&genesis.fed_id(), &content, key));
-    let mut secrets = Vec::new();
-    if let Some(secret) = secret {
-        secrets.push(json!({ "secret": hex::encode(secret), "signature": sign(secret_content(&secret).hash())? }));
-    }
+    let signed =
+        |secret| Ok(json!({ "secret": hex::encode(secret), "signature": sign(secret_content(secret).hash())? }));
+    let secrets = secrets.iter().map(signed).collect::<Result<Vec<_>>>()?;
     let change_text = serde_json::to_value(change).context("cannot encode the change as JSON")?;
     Ok(json!({ "change": change_text, "signature": sign(change.content().hash())?, "secrets": secrets }))
 }

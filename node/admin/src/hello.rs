@@ -187,21 +187,29 @@ async fn declare(cluster: &Cluster, api: &Api, origin: &CloudEntry, reachable: &
         }
     }
     let Some(first) = administrator::first(&cluster.dir, genesis)? else { return Ok(()) };
-    let made = api.until_ok(origin, CHANGE.into(), |url| api.client.post(url).json(&first)).await?;
-    let id = made["id"].as_str().context("the node's response contains no change ID")?.to_owned();
-    let begun = Instant::now();
-    // An administrator counts once every cloud has seen that, and whichever writes the next link knows that they have.
-    let change = format!("/v1/changes/{id}?timeoutMs=3000");
+
+    // An administrator counts once every cloud has seen that, and so does the seed.
+    if seal(cluster, api, origin, &first).await? {
+        seal(cluster, api, origin, &administrator::tenant(&cluster.dir, genesis)?).await?;
+    }
+    Ok(())
+}
+
+/// Submits a change. Returns whether it is sealed in time at each cloud, any of which may write the next block.
+async fn seal(cluster: &Cluster, api: &Api, origin: &CloudEntry, change: &Value) -> Result<bool> {
+    let made = api.until_ok(origin, CHANGE.into(), |url| api.client.post(url).json(change)).await?;
+    let id = made["id"].as_str().context("the node's response contains no change ID")?;
+
+    let (path, begun) = (format!("/v1/changes/{id}?timeoutMs=3000"), Instant::now());
     for entry in cluster.able() {
-        while api.until_ok(entry, change.clone(), |url| api.client.get(url)).await?["sealed"] != true {
+        while api.until_ok(entry, path.clone(), |url| api.client.get(url)).await?["sealed"] != true {
             if begun.elapsed() > REQUEST_TIMEOUT {
-                return Ok(());
+                return Ok(false);
             }
             tokio::time::sleep(LOOK_PAUSE).await;
         }
     }
-    let tenant = administrator::tenant(&cluster.dir, genesis)?;
-    api.until_ok(origin, CHANGE.into(), |url| api.client.post(url).json(&tenant)).await.map(drop)
+    Ok(true)
 }
 
 /// Submits one event and shows its progress until it reaches `target`. Returns the level reached.

@@ -18,6 +18,7 @@ use tercet_core::queues::{HOME, QUEUE, QUEUE_POLICY, QueueName};
 use tercet_core::register;
 use tercet_core::rejection::Code;
 use tercet_core::services::{Device, kind};
+use tercet_core::tenants::SEED;
 use tercet_core::values::VALUE;
 
 /// The authenticated sender of a request.
@@ -229,11 +230,11 @@ impl Caller {
     }
 
     /// Whether the caller may read an object. An account may read its tenants' objects, itself, the list of
-    /// administrators, and the hardware roots.
+    /// administrators, the seed's hash, and the hardware roots.
     pub fn sees(&self, id: &ObjectId) -> bool {
         let Self::Account(known) = self else { return true };
         match id.kind.as_str() {
-            ADMINISTRATORS | kind::HARDWARE_ROOT => true,
+            ADMINISTRATORS | SEED | kind::HARDWARE_ROOT => true,
             ACCOUNT => id.name == known.0.as_str(),
             "tenant" => TenantId::new(&id.name).is_ok_and(|tenant| self.may(&tenant, Right::Viewer)),
             _ => self.may_on(id, Right::Viewer) || queue_of(id).is_some_and(|it| self.may_on(&it, Right::Viewer)),

@@ -84,6 +84,11 @@ impl Shared {
         timeout(limit, self.peer_status.link(to)?.request(request)).await.ok()?
     }
 
+    /// A cloud's index in the genesis.
+    pub(crate) fn position_of(&self, cloud: &CloudId) -> usize {
+        self.directory.genesis.position(cloud).expect("the cloud is one of the genesis")
+    }
+
     pub(crate) fn other_clouds(&self) -> Vec<CloudId> {
         self.peer_status.clouds()
     }

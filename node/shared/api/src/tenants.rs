@@ -63,6 +63,7 @@ pub struct Tenants {
 impl From<&Registered> for TenantRequest {
     fn from(tenant: &Registered) -> Self {
         let Registered { id, secret, confirm, keys, unsigned, max_pending } = tenant.clone();
-        Self { id, secret: Some(secret), confirm, keys, unsigned, max_pending }
+        let secret = Some(secret).filter(|secret| *secret != TenantSecret::WITHHELD);
+        Self { id, secret, confirm, keys, unsigned, max_pending }
     }
 }

@@ -177,6 +177,9 @@ pub struct TenantSecret(#[serde(with = "hex::serde")] pub [u8; 32]);
 debug_redacted!(TenantSecret);
 
 impl TenantSecret {
+    /// Stands for a secret that only the clouds have, in a tenant's file.
+    pub const WITHHELD: Self = Self([0; 32]);
+
     /// The salt that hides an event's key in its tag.
     pub fn key_salt(&self, key: &EventKey) -> Hash {
         self.salt(Writer::new("k").key(key))

@@ -124,6 +124,9 @@ pub trait Objects {
         Ok(self.get(id)?.is_some())
     }
 
+    /// Whether an object's latest version can no longer be rolled back, as the block of the change says.
+    fn is_sealed(&self, id: &ObjectId) -> Result<bool, Fatal>;
+
     /// The specs of all objects of a kind, by name. This scans all objects of the kind, so call it only once per
     /// change.
     fn all(&self, kind: &str) -> Result<BTreeMap<String, Vec<u8>>, Fatal>;

@@ -190,3 +190,5 @@ pub const EXACT_WITNESS_SINCE: u32 = 13;
 pub const OWN_HEADS_SINCE: u32 = 13;
 /// From this version of the register rules, leaders order the blocks in terms, and no cloud votes on a block.
 pub const TERMS_SINCE: u32 = 13;
+/// The version of the register rules that added the `seed` kind, and tenants whose secrets derive from it.
+pub const SEED_SINCE: u32 = 13;

@@ -55,6 +55,7 @@ pub mod domain {
     pub const MEMBERS: &str = "tercet/v1/members";
     pub const LEDGER_ROW: &str = "tercet/v1/ledger-row";
     pub const OWN_TENANT: &str = "tercet/v1/own-tenant";
+    pub const DERIVED_TENANT: &str = "tercet/v1/derived-tenant";
 }
 
 /// The largest buffer that a thread keeps for its next [`Writer`], in bytes.

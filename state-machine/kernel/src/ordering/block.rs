@@ -36,6 +36,16 @@ pub enum Rank {
     },
 }
 
+impl Rank {
+    /// The height that the rank states. That of a legacy block states none.
+    pub fn stated_height(self) -> u64 {
+        match self {
+            Self::Legacy { .. } => 0,
+            Self::Term { height, .. } => height,
+        }
+    }
+}
+
 /// Names a block. The default value is the parent of a cluster's first block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct BlockId {

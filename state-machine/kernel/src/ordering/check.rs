@@ -1,6 +1,6 @@
 //! The blocks that a correct leader writes, and a follower's check that an offered block could be one of them.
 
-use super::block::{Block, BlockId, Header, Rank};
+use super::block::{Block, BlockId, Header};
 use super::host::{Chain, Context};
 use super::orderer::Orderer;
 use crate::base::ids::Hash;
@@ -31,7 +31,8 @@ impl Orderer {
             height: before.height + 1,
             time: before.time.max(context.wall),
             results: executed.results,
-            sealed: before.sealed.max(self.sealed_height()),
+            // A legacy seal does not count, because a follower may have no proof of it.
+            sealed: before.sealed.max(self.sealed.rank.stated_height()),
         };
         Ok(Block { term: self.term, parent: executed.block, rules: RULES, header, items })
     }
@@ -66,13 +67,5 @@ impl Orderer {
         // Time never falls, so a parent that is ahead of this clock leaves the leader no choice but to repeat its time.
         let is_near = time.0.abs_diff(context.wall.0) <= MAX_SKEW_MS || mutant!(OrderingTimeUnchecked);
         Ok(time >= before.time && (is_near || time == own.header.time))
-    }
-
-    /// A legacy seal does not count, because a follower may have no proof of it.
-    fn sealed_height(&self) -> u64 {
-        match self.sealed.rank {
-            Rank::Legacy { .. } => 0,
-            Rank::Term { height, .. } => height,
-        }
     }
 }

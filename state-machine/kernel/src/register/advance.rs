@@ -12,6 +12,7 @@ use crate::base::records::{Fatal, Records, RecordsMut, Row};
 use crate::base::rejection::reply;
 use crate::base::time::Millis;
 use crate::base::wire::{Writer, domain};
+use crate::domains::tenants::SeedSpec;
 use crate::domains::view::Facts;
 use crate::finality::ledger::Tx;
 use std::sync::Arc;
@@ -346,8 +347,16 @@ pub(super) fn effect(
         why: why.to_owned(),
     });
 
+    let written_by = object.as_ref().map(|object| object.change.0);
     let spec = object.and_then(|object| object.spec);
-    let needs = spec.as_ref().and_then(|spec| kinds.needs(&id, spec).ok()).unwrap_or_default();
+    let mut needs = spec.as_ref().and_then(|spec| kinds.needs(&id, spec).ok()).unwrap_or_default();
+
+    // A tenant without a secret of its own gets the seed instead.
+    let derives = needs.objects.contains(&SeedSpec::id());
+    if derives {
+        let seed = super::spec::<SeedSpec>(tx.records, &SeedSpec::id())?;
+        needs.secrets.push(seed.ok_or_else(|| Fatal(format!("{id} needs a seed that is gone")))?.secret);
+    }
 
     // `is_whole` lets no block be executed without its secrets, so a missing one is a broken invariant.
     let mut secrets = Vec::with_capacity(needs.secrets.len());
@@ -355,6 +364,9 @@ pub(super) fn effect(
         let found = content(tx, SYSTEM, &change::key(SECRETS, named), None)?;
         let secret = found.and_then(|(content, _)| change::read_secret(&content).ok());
         secrets.push(secret.ok_or_else(|| Fatal(format!("{id} names a secret that is not here")))?);
+    }
+    if derives && mutant!(SecretPerCreation) {
+        secrets = Vec::from_iter(written_by);
     }
 
     // A deleted object has no spec, so its tenant is taken from its name. The tenant's watchers then see deletions too.

@@ -67,7 +67,7 @@ struct After<'a> {
     records: &'a dyn Records,
     staged: &'a BTreeMap<ObjectId, Staged>,
     rules: u32,
-    time: WallMillis,
+    block: &'a Block,
     is_motion: bool,
 }
 
@@ -81,6 +81,11 @@ impl Objects for After<'_> {
 
     fn existed(&self, id: &ObjectId) -> Result<bool, Fatal> {
         Ok(OBJECTS.get(self.records, &key(id))?.is_some_and(|object| object.spec.is_some()))
+    }
+
+    fn is_sealed(&self, id: &ObjectId) -> Result<bool, Fatal> {
+        let stored = OBJECTS.get(self.records, &key(id))?.filter(|_| !self.staged.contains_key(id));
+        Ok(stored.is_some_and(|object| object.height <= self.block.sealed))
     }
 
     fn all(&self, kind: &str) -> Result<BTreeMap<String, Vec<u8>>, Fatal> {
@@ -121,7 +126,7 @@ impl Objects for After<'_> {
     }
 
     fn time(&self) -> WallMillis {
-        self.time
+        self.block.time
     }
 
     fn is_motion(&self) -> bool {
@@ -151,7 +156,7 @@ pub(super) fn execute(records: &mut dyn RecordsMut, listed: &Listed, at: &Contex
 
     // Each domain checks its objects against the state that the change would produce.
     let is_motion = matches!(listed, Listed::Motion(_));
-    let after = After { records: &*records, staged: &staged, rules: at.rules, time: at.link.time, is_motion };
+    let after = After { records: &*records, staged: &staged, rules: at.rules, block: at.link, is_motion };
     for (id, new) in &staged {
         if let Some(spec) = &new.object.spec {
             at.kinds.follows(id, spec, &after)?;

@@ -4,6 +4,7 @@ mod catching_up;
 mod handover;
 mod proposals;
 mod sealing;
+mod seed;
 mod statements;
 
 use super::*;

@@ -7,14 +7,15 @@ use serde_json::{Value, json};
 use std::path::PathBuf;
 use tercet::agent::AgentKey;
 use tercet::context::Context;
-use tercet::tenants::{NewTenant, add_key, prepare, prepare_with_keys, read_or_make_key};
+use tercet::tenants::{NewTenant, add_key, described, prepare, prepare_declared, read_or_make_key};
 use tercet_cli_kit::exit::Failure;
 use tercet_core::accounts::ACCOUNT;
 use tercet_core::accounts::AccountId;
+use tercet_core::content::TenantSecret;
 use tercet_core::ids::{HolderId, TenantId};
 use tercet_core::register::change::secret_content;
 use tercet_core::signature::{PublicKey, SigningKey};
-use tercet_core::tenants::{Confirm, Tenant};
+use tercet_core::tenants::{Confirm, SEED, Tenant};
 use tercet_core::wire::sha256;
 
 /// The secrets and key files that were generated for a change.
@@ -37,6 +38,10 @@ impl Made {
             TENANT => self.tenant(context, step),
             AGENT => self.agent(context, step),
             ACCOUNT => self.account(context, step),
+            SEED => {
+                self.secret(step, tercet::random());
+                Ok(())
+            }
             _ => Ok(()),
         }
     }
@@ -70,8 +75,8 @@ impl Made {
             max_pending: field("maxPending").as_u64().unwrap_or_default(),
         };
         let tenant = match step.makes.contains(&"keys") {
-            true => prepare(context, &new)?.0,
-            false => prepare_with_keys(context, &new, keys()?)?,
+            true => prepare_declared(context, &new, Vec::new()).and_then(|_| prepare(context, &new))?.0,
+            false => prepare_declared(context, &new, keys()?)?,
         };
         let Tenant { keys, secret, unsigned, .. } = tenant;
         if unsigned != new.unsigned {
@@ -79,7 +84,11 @@ impl Made {
             return Err(Failure::usage(format!("{why}; choose another name")));
         }
         set(step, "keys", json!(keys));
-        self.secret(step, secret.0);
+
+        // A tenant that was created on each cloud separately keeps its secret.
+        if secret != TenantSecret::WITHHELD {
+            self.secret(step, secret.0);
+        }
         Ok(())
     }
 
@@ -118,6 +127,15 @@ impl Made {
         set(step, "secret", json!(secret_content(&secret).key.id()));
         self.secrets.push(secret);
     }
+}
+
+/// Whether the step creates a tenant whose secret derives from the cluster's seed.
+pub fn needs_seed(context: &Context, step: &Step) -> Result<bool, Failure> {
+    if step.id.kind != TENANT || !step.makes.contains(&"secret") {
+        return Ok(false);
+    }
+    let known = described(context, &TenantId::new(&step.id.name)?)?;
+    Ok(known.is_none_or(|known| known.secret == TenantSecret::WITHHELD))
 }
 
 /// The step with stand-ins for its generated fields, for a dry run. It writes no file.

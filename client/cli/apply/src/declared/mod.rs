@@ -25,7 +25,7 @@ mod split;
 mod yaml;
 
 pub use guards::LossArgs;
-pub use send::{carry_out, in_force, send_one};
+pub use send::{carry_out, in_force, provide_seed, send_one};
 
 use clap::Args;
 use futures::stream::{StreamExt, TryStreamExt, iter};
@@ -203,6 +203,7 @@ impl<'a> Cluster<'a> {
             // A restore skips these kinds, because they refer to values, keys, events and invoices that another cluster
             // does not have.
             let skipped = [
+                tercet_core::tenants::SEED,
                 secrets::SECRET,
                 secrets::SEALING_KEY,
                 secrets::RESHARE,

@@ -3,8 +3,8 @@
 use super::adopt::Left;
 use super::guards::confirm_losses;
 use super::kinds::TENANT;
-use super::make::{Made, omit_unusable_agent_keys};
-use super::one::no_secret;
+use super::make::{Made, needs_seed, omit_unusable_agent_keys};
+use super::one::{no_secret, put};
 use super::plan::{self, Shown, Step};
 use super::sources::{self, Sources};
 use super::split::split;
@@ -18,12 +18,13 @@ use tercet::objects::{Author, Draft};
 use tercet::tenants::described;
 use tercet::terminal::grouped;
 use tercet::{Client, Error, OneCloud, Reply, Unverified};
-use tercet_api::kinds;
+use tercet_api::kinds::{self, Spec};
 use tercet_api::objects::{ChangeAnswer, Standing};
-use tercet_cli_kit::exit::{Failure, REFUSED, TIMED_OUT, WAITING};
+use tercet_cli_kit::exit::{Failure, NO_QUORUM, REFUSED, TIMED_OUT, WAITING};
 use tercet_cli_kit::output::{self, Colour, paint};
 use tercet_core::ids::{CloudId, Hash, TenantId};
 use tercet_core::register::change::Operation;
+use tercet_core::tenants::{SEED, SeedSpec};
 use tokio::time::{Instant, sleep};
 
 /// How many changes are in flight at a time.
@@ -106,6 +107,7 @@ pub async fn carry_out(cluster: &Cluster<'_>, args: &ChangeArgs, plan: Plan) -> 
         return shown(&steps, &[]);
     }
     let author = args.account.author(&cluster.context)?;
+    provide_seed_for(cluster, &author, &steps).await?;
     let (total, mut done, mut told) = (steps.len() as u64, 0, Instant::now());
     let (mut applied, mut sent, mut failures) = (Vec::new(), Vec::<Sent>::new(), Vec::new());
     for wave in split(steps)? {
@@ -171,10 +173,37 @@ pub async fn send_one(
     mut steps: Vec<Step>,
 ) -> Result<ChangeAnswer, Failure> {
     omit_unusable_agent_keys(&mut steps);
+    provide_seed_for(cluster, author, &steps).await?;
     let sender = Sender { cluster, why: why.to_owned(), after, file: None, begun: Instant::now() };
     let (_, sent) = sender.send(author, steps).await;
     let sent = sent?;
     if sent.waits { Err(sent.waiting()) } else { Ok(sent.answer) }
+}
+
+/// Creates the cluster's seed unless it exists, and waits until it is sealed.
+pub async fn provide_seed(cluster: &Cluster<'_>, author: &Author) -> Result<(), Failure> {
+    let id = SeedSpec::id();
+    if cluster.object(&id).await?.is_some() {
+        return Ok(());
+    }
+
+    let why = "tenants' secrets derive from it".to_owned();
+    let sender = Sender { cluster, why, after: cluster.height().await?, file: None, begun: Instant::now() };
+    let sent = sender.send(author, put(id, Spec::new(), None, &[])?).await.1?;
+    if sent.waits {
+        let why = "a new tenant needs the cluster's seed, which counts once every cloud has seen it";
+        return Err(Failure::new(NO_QUORUM, format!("{why}; it waits for {}, so try again later", sent.awaited())));
+    }
+    Ok(())
+}
+
+async fn provide_seed_for(cluster: &Cluster<'_>, author: &Author, steps: &[Step]) -> Result<(), Failure> {
+    for step in steps {
+        if needs_seed(&cluster.context, step)? {
+            return provide_seed(cluster, author).await;
+        }
+    }
+    Ok(())
 }
 
 /// Fails with a distinct exit code if a change is still waiting.
@@ -184,9 +213,13 @@ pub fn in_force(answer: &ChangeAnswer) -> Result<(), Failure> {
 }
 
 impl Sent {
-    fn waiting(&self) -> Failure {
+    fn awaited(&self) -> String {
         let names: Vec<&str> = self.waits_for.iter().map(CloudId::as_str).collect();
-        let who = if names.is_empty() { "the clouds to agree".into() } else { names.join(" and ") };
+        if names.is_empty() { "the clouds to agree".into() } else { names.join(" and ") }
+    }
+
+    fn waiting(&self) -> Failure {
+        let who = self.awaited();
         let why = match self.answer.standing {
             // Only one cloud has reported the change, so the message promises nothing.
             Standing::Waiting => format!(
@@ -269,11 +302,11 @@ impl Sender<'_> {
             let is_nothing = error.outcome() == Outcome::None;
             (self.refused(steps, error), is_nothing)
         })?;
-        let names_new = steps.iter().any(Step::names_administrators);
-        if answer.standing == Standing::InForce && names_new {
+        let needs_seal = steps.iter().any(|step| step.names_administrators() || step.id.kind == SEED);
+        if answer.standing == Standing::InForce && needs_seal {
             answer = self.until_seen(answer).await;
         }
-        let waits = answer.standing == Standing::Waiting || (names_new && !answer.sealed);
+        let waits = answer.standing == Standing::Waiting || (needs_seal && !answer.sealed);
         let waits_for = if waits { missing(client, &answer.id).await } else { Vec::new() };
         Ok(Sent { answer, waits_for, waits })
     }

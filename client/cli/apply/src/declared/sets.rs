@@ -21,10 +21,11 @@ use tercet_core::register::motion;
 use tercet_core::secrets::SECRET;
 use tercet_core::services::kind::{MOVE, PLACEMENT, ROLLOUT, SERVICE};
 use tercet_core::sets::{SET, SetSpec};
+use tercet_core::tenants::SEED;
 use tercet_core::wire::sha256;
 
 /// Kinds that are never members of a set.
-const NEVER_PRUNED: [&str; 4] = [TENANT, ADMINISTRATORS, SECRET, SET];
+const NEVER_PRUNED: [&str; 5] = [SEED, TENANT, ADMINISTRATORS, SECRET, SET];
 
 /// The facts that decide whether a former member of a set may be deleted.
 struct Guards {

@@ -176,8 +176,7 @@ impl Sender<'_> {
 }
 
 pub(super) async fn send(shared: &Shared, leader: &QueueLeader, to: CloudId) -> Result<(), Fatal> {
-    let [me, there] =
-        [&shared.me, &to].map(|it| shared.directory.genesis.position(it).expect("a cloud of the genesis"));
+    let [me, there] = [&shared.me, &to].map(|it| shared.position_of(it));
     let (mut applied, mut urgent, mut connections) =
         (shared.replica.applied(), leader.urgent.subscribe(), shared.watch_connections());
     let third = (0..CLOUDS).find(|cloud| ![me, there].contains(cloud)).expect("there are three clouds");
@@ -325,7 +324,7 @@ impl CloudRequest for NextCopies {
 
     async fn answer(self, shared: &Shared, from: &CloudId) -> Self::Answer {
         expect_honest(shared, from)?;
-        let sender = shared.directory.genesis.position(from).expect("a cloud of the genesis");
+        let sender = shared.position_of(from);
         let is_next = until(shared, |view| view.state.queues().has(0).read[sender] == self.after);
         timeout(intake::MAX_WAIT, is_next).await.map_err(|_| ProposeError::Overloaded)??;
         self.copies.answer(shared, from).await

@@ -53,7 +53,7 @@ pub(super) async fn store(
 ) -> Result<(), Failed> {
     let _turn = timeout(MAX_WAIT, leader.turn_of(shared, from).lock()).await.map_err(|_| ProposeError::Overloaded)?;
     if extent == Extent::HeldOnly {
-        let sender = shared.directory.genesis.position(from).expect("a cloud of the genesis");
+        let sender = shared.position_of(from);
         shared.replica.read(|view| {
             parcel.upto = view.state.queues().has(leader.session).read[sender];
             view.state.queues().remove_growth(view.records, &mut parcel)

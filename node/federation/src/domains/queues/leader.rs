@@ -128,7 +128,7 @@ pub(crate) async fn lead(shared: Arc<Shared>) {
 
 impl QueueLeader {
     pub(super) fn turn_of(&self, shared: &Shared, cloud: &CloudId) -> &tokio::sync::Mutex<()> {
-        &self.turns[shared.directory.genesis.position(cloud).expect("a cloud of the genesis")]
+        &self.turns[shared.position_of(cloud)]
     }
 
     /// Waits until a condition on `copied` and `updated` holds.

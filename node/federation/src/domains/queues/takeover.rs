@@ -113,7 +113,7 @@ async fn catch_up(
     has_reached: fn(View<'_>, usize, &Promised) -> bool,
 ) -> Result<(), Fatal> {
     let with = |cloud: CloudId| async move {
-        let position = shared.directory.genesis.position(&cloud).expect("a cloud of the genesis");
+        let position = shared.position_of(&cloud);
         // A busy journal keeps growing, so the first answer of a leadership stays the goal.
         let mut goal = None::<Promised>;
         loop {

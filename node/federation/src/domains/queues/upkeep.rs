@@ -93,7 +93,7 @@ async fn compare_clocks(shared: &Shared, leader: &QueueLeader) -> Result<(), Fat
         let walls = others.iter().map(|(cloud, wall, _)| (cloud, *wall));
         let mut readings = Readings::default();
         for (cloud, wall) in walls.chain([(&shared.me, shared.env.wall.now())]) {
-            readings[shared.directory.genesis.position(cloud).expect("a cloud of the genesis")] = Some(wall);
+            readings[shared.position_of(cloud)] = Some(wall);
         }
         let is_logged = !others.is_empty() && leader.propose(shared, Step::Clocks { asked, readings }).await.is_ok();
         let pause = if is_logged { INTERVAL } else { backoff };

@@ -50,10 +50,6 @@ impl Shared {
         &self.register.messages[self.position_of(cloud)]
     }
 
-    fn position_of(&self, cloud: &CloudId) -> usize {
-        self.directory.genesis.position(cloud).expect("the cloud is one of the genesis")
-    }
-
     /// Gives the protocol an input. Returns whether it was committed, and pauses first if not.
     async fn order(&self, input: Input) -> bool {
         let started = Instant::now();

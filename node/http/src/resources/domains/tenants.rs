@@ -94,7 +94,8 @@ fn keeps_declared_keys(context: &Context, new: &Tenant) -> Result<(), Problem> {
         // The state machine refuses another secret, and a change between signed and unsigned.
         Some(held) => has(&held.keys) || has(&declared.keys),
         None => {
-            let has_secret = secret_content(&new.secret.0).key.id() == declared.secret.to_string();
+            let sent = secret_content(&new.secret.0).key;
+            let has_secret = declared.secret.is_some_and(|named| sent.id() == named.to_string());
             has(&declared.keys) && has_secret && new.unsigned == declared.unsigned
         }
     };

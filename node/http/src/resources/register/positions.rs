@@ -28,12 +28,8 @@ pub async fn get(
     caller: Caller,
     Params(id): Params<Hash>,
 ) -> Result<Response, Problem> {
-    if !matches!(caller, Caller::Administrator(_)) {
-        return Err(Problem::new(
-            Code::Forbidden,
-            "a change may concern any tenant; ask an administrator for its proof",
-        ));
-    }
+    // A change may concern any tenant.
+    caller.expect_administrator("get the proof of a change's position")?;
 
     let replica = &context.api.replica;
     if replica.read(|view| view.state.register().progress(view.records, &id))?.is_none() {

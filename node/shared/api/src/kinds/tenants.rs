@@ -9,13 +9,20 @@ use tercet_core::confirmers::{self, ConfirmersSpec};
 use tercet_core::leases::RoleSpec;
 use tercet_core::register::tokens::{self, AuthenticationSpec};
 use tercet_core::secrets::SecretSpec;
-use tercet_core::tenants::TenantSpec;
+use tercet_core::tenants::{self, SeedSpec, TenantSpec};
 
-pub const KINDS: &[Kind] = &[TENANT, ACCOUNT, CONFIRMERS, ROLE, AGENT, SIGNING, SECRET];
+pub const KINDS: &[Kind] = &[SEED, TENANT, ACCOUNT, CONFIRMERS, ROLE, AGENT, SIGNING, SECRET];
 pub const ADMINISTRATION: &[Kind] = &[AUTHENTICATION, ADMINISTRATORS];
 
 const KEY: &str = "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a";
 const HASH: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+
+const SEED: Kind = Kind::of::<SeedSpec>(
+    tenants::SEED,
+    Scope::Single(accounts::CLUSTER),
+    "The secret from which the secrets of tenants derive. `tercet` creates it when it is needed.",
+)
+.fields(&[Field::new("secret", Text, "Its hash. Immutable.").generated().example(HASH)]);
 
 const TENANT: Kind =
     Kind::of::<TenantSpec>("tenant", Scope::Cluster, "A namespace with its own events, keys and rights.")
@@ -30,9 +37,13 @@ const TENANT: Kind =
                 .default("100000"),
             Field::new("unsigned", Bool, "Accept events without a signature. Immutable.").default("false"),
             Field::new("keys", List(&Text), "The public keys that may sign its events.").generated().example(KEY),
-            Field::new("secret", Text, "The hash of the secret that salts its log entries. Immutable.")
-                .generated()
-                .example(HASH),
+            Field::new(
+                "secret",
+                Text,
+                "The hash of the secret that salts its log entries, unless that derives from the seed. Immutable.",
+            )
+            .generated()
+            .example(HASH),
         ])
         .normalize(unsigned_has_no_keys)
         .on_create("clouds begin to accept events of tenant {name}")

@@ -1,6 +1,7 @@
 //! Tenants: namespaces with a confirmation policy, a quota, and the keys that may sign their events.
 
 mod declared;
+mod seed;
 
 pub use crate::base::consent::TenantSignature;
 #[doc(hidden)]
@@ -10,6 +11,8 @@ pub use crate::base::limits::{MAX_KEYS, MAX_TENANTS};
 
 #[doc(hidden)]
 pub use declared::TenantSpec;
+#[doc(hidden)]
+pub use seed::{SEED, SeedSpec};
 
 use crate::base::content::TenantSecret;
 use crate::base::ids::TenantId;

@@ -31,7 +31,7 @@ use crate::base::records::{Fatal, Records};
 use crate::base::table::{Prefix, Record, Table};
 use crate::finality::events::PackedBody;
 use crate::finality::ledger::Ledger;
-use crate::ordering::{BlockId, Era, Orderer, Rank, Report, Signed};
+use crate::ordering::{BlockId, Era, Orderer, Report, Signed};
 use fetch::Fetch;
 use reports::SignedRanks;
 use serde::{Deserialize, Serialize};
@@ -155,12 +155,4 @@ fn era(ledger: &Ledger) -> Era {
 /// This cloud's index in the genesis.
 fn me(ledger: &Ledger) -> usize {
     ledger.genesis.position(&ledger.me).unwrap_or(0)
-}
-
-/// The height that a rank states. That of a legacy block states none.
-fn stated_height(rank: Rank) -> u64 {
-    match rank {
-        Rank::Legacy { .. } => 0,
-        Rank::Term { height, .. } => height,
-    }
 }

@@ -2,7 +2,7 @@
 
 use super::chain::Host;
 use super::fetch::Fetch;
-use super::{DRIVER, Input, blocks, era, me, stated_height};
+use super::{DRIVER, Input, blocks, era, me};
 use crate::base::genesis::CLOUDS;
 use crate::base::records::Fatal;
 use crate::base::time::{Millis, WallMillis};
@@ -225,7 +225,7 @@ impl Host<'_, '_> {
         let driver = &mut self.register.driver;
 
         let fetched = driver.fetches.iter().filter_map(Fetch::target);
-        let heights = fetched.chain([orderer.certified()]).map(|block| stated_height(block.rank));
+        let heights = fetched.chain([orderer.certified()]).map(|block| block.rank.stated_height());
         driver.certified_height = heights.max().unwrap_or(0);
 
         // A block of the era in which the cloud has recovered is higher than any that it may have executed before.

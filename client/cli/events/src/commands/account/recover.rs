@@ -11,7 +11,7 @@ use tercet::plan::spec_of;
 use tercet::tenants::{read_or_make_key, write_secret};
 use tercet_api::kinds::Spec;
 use tercet_cli_apply::declared::one::put;
-use tercet_cli_apply::declared::{Cluster, send_one};
+use tercet_cli_apply::declared::{Cluster, provide_seed, send_one};
 use tercet_cli_kit::exit::{Failure, REFUSED, WAITING};
 use tercet_cli_kit::output;
 use tercet_cli_kit::session::{DEFAULT_TIMEOUT, Globals};
@@ -86,8 +86,9 @@ pub async fn run(globals: &Globals, command: &Recover) -> Result<(), Failure> {
     steps.extend(put(all, accounts, there, &[])?);
 
     let mut done = Ok(());
-    if !steps.is_empty() {
-        let author = Author::new(genesis.fed_id(), key).with_roots(roots);
+    let author = Author::new(genesis.fed_id(), key).with_roots(roots);
+    let is_changed = !steps.is_empty();
+    if is_changed {
         done = send_one(&cluster, &author, "recovered with root keys", after, steps).await.map(drop);
     }
     if let Err(failure) = &done
@@ -102,7 +103,10 @@ pub async fn run(globals: &Globals, command: &Recover) -> Result<(), Failure> {
         write(&own, read_key_file(&path)?.to_text().trim_end())?;
     }
     show(&cluster, &command.name, &path)?;
-    done
+    done?;
+
+    // All three clouds have just answered, so the first tenant need not wait for them.
+    if is_changed { provide_seed(&cluster, &author).await } else { Ok(()) }
 }
 
 fn show(cluster: &Cluster<'_>, name: &AccountId, path: &Path) -> Result<(), Failure> {

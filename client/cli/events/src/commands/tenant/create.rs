@@ -31,7 +31,7 @@ const ONE_ACCOUNT_SUFFICES: &str = "note: one operator's account can submit an e
   tercet tenant create shop --new-key
   tercet tenant create shop --public-key shop.pub
 
-The key and the secret are written to tenants/NAME.key and tenants/NAME.json next to the context. The command is idempotent and reuses \
+The key and the settings are written to tenants/NAME.key and tenants/NAME.json next to the context. The command is idempotent and reuses \
 these files. If the key is lost, it adds a new one; if both files are lost, use --new-key. A different --max-pending updates an existing \
 tenant. The tenant is declared as with `tercet apply`. Without an account key, it is written to each cloud separately, and you must run the \
 command again for a cloud that was unreachable.")]

@@ -13,6 +13,7 @@ use tercet_cli_apply::declared::plan::Step;
 use tercet_cli_apply::declared::{Cluster, command_for};
 use tercet_cli_kit::exit::{Failure, OTHER, REFUSED};
 use tercet_core::confirmers::confirmers_id;
+use tercet_core::content::TenantSecret;
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::TenantId;
 use tercet_core::tenants::{Confirm, Tenant, TenantSpec};
@@ -36,7 +37,7 @@ pub async fn run(cluster: &Cluster<'_>, author: &Author, command: &Create) -> Re
         let key = read_signing_key(&context.tenant_files(tenant).0)?.public();
         return show_key(cluster.globals, context, tenant, key, &made.told).map(|()| true);
     }
-    let mut shown = Tenant { id: tenant.clone(), secret: NOT_SHOWN, confirm, keys, unsigned, max_pending };
+    let mut shown = Tenant { id: tenant.clone(), secret: TenantSecret::WITHHELD, confirm, keys, unsigned, max_pending };
     // Keep the local description current, because a command without an account sends that file's settings to the
     // clouds.
     if let Some(known) = described(context, tenant)? {
@@ -58,9 +59,6 @@ async fn has_confirmers(cluster: &Cluster<'_>, tenant: &TenantId) -> Result<bool
     }
     Ok(false)
 }
-
-/// The placeholder for a tenant secret that only the clouds have.
-const NOT_SHOWN: tercet_core::content::TenantSecret = tercet_core::content::TenantSecret([0; 32]);
 
 async fn steps(cluster: &Cluster<'_>, command: &Create, id: &ObjectId) -> Result<Vec<Step>, Failure> {
     let (context, tenant) = (&cluster.context, &command.name);

@@ -59,7 +59,7 @@ impl Sender<'_> {
         })?;
         let known = |number| self.due.filter(|(known, _)| *known == number).unwrap_or((number, Instant::now()));
         self.due = due.filter(|_| anchor.sends()).map(|first| known(first.number));
-        let turn = shared.directory.genesis.position(&shared.me).expect("a cloud of the genesis");
+        let turn = shared.position_of(&shared.me);
         if let (Some((_, since)), Some(latest)) = (self.due, latest)
             && since.elapsed() >= config.takeover_after.saturating_mul(turn as u32)
         {
