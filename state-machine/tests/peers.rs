@@ -3,7 +3,7 @@
 use crate::clouds::{Clouds, NAMES, id};
 use tercet_core::audit::{self, Cut};
 use tercet_core::command::Command;
-use tercet_core::mirrors::{ChunkOutcome, LogChunk, PeerLimits};
+use tercet_core::mirrors::{Checked, ChunkOutcome, LogChunk, PeerLimits};
 use tercet_core::register;
 use tercet_core::rules::{PEERS_SINCE, RULES};
 use tercet_core::state::State;
@@ -111,7 +111,7 @@ fn a_fork_between_two_unfinished_chunks_convicts_their_sender() {
     clouds.exchange(&PAIR);
     assert!(PAIR.iter().all(|at| state(&clouds, at).is_flagged(&id("gcp"))));
     let epoch = state(&clouds, "aws").head(&id("gcp")).unwrap().epoch;
-    assert_eq!(state(&clouds, "aws").leaf_budget(&id("gcp"), &epoch), 1, "no more than was audited");
+    assert_eq!(state(&clouds, "aws").leaf_budget(&id("gcp"), &epoch), 0, "no more than was audited");
 }
 
 #[test]
@@ -171,4 +171,27 @@ fn the_budget_of_leaves_grows_with_events_and_not_with_votes() {
         let epoch = state(&clouds, "aws").head(&id("gcp")).unwrap().epoch;
         assert_eq!(state(&clouds, "aws").leaf_budget(&id("gcp"), &epoch), budget);
     }
+}
+
+#[test]
+fn two_clouds_do_not_raise_each_others_budget_by_their_audits() {
+    let mut clouds = under_rules(RULES);
+    PAIR.iter().for_each(|at| limit(&mut clouds, at, |limits| limits.unbacked_leaves = 4));
+    clouds.withheld = Some(tercet_core::ids::Tag([0; 32]));
+
+    // Each chunk begins below the other cloud's audit, and ends above it.
+    for (round, to) in PAIR.into_iter().cycle().take(10).enumerate() {
+        submit(&mut clouds, "gcp", &format!("round-{round}"), 8);
+        let (note, (sender, log), (cloud, receiver)) =
+            (clouds.note("gcp").unwrap(), &clouds.clouds["gcp"], &clouds.clouds[to]);
+        let held = receiver.head(&id("gcp")).unwrap().size;
+        let chunk = log.log_chunk(&sender.records, &id("gcp"), held, &note).unwrap().unwrap();
+        if let Checked::Good(chunk) = receiver.check_chunk(&cloud.records, &id("gcp"), chunk).unwrap() {
+            clouds.ingest(to, *chunk);
+        }
+        clouds.send_log(&id(to), to, PAIR[1 - round % 2]);
+    }
+
+    let held = PAIR.map(|at| state(&clouds, at).head(&id("gcp")).unwrap().size);
+    assert_eq!(held, [9, 17], "each takes the one chunk that begins within its own budget");
 }

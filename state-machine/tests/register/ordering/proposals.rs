@@ -156,6 +156,19 @@ fn a_leader_cannot_list_a_proposal_that_only_it_has_voted_for() {
 }
 
 #[test]
+fn a_liars_proposals_do_not_raise_its_budget_of_leaves() {
+    let mut register = under_rules(register::RULES);
+    let epoch = register.at("aws").head(&id("gcp")).unwrap().epoch;
+    let before = register.at("aws").leaf_budget(&id("gcp"), &epoch);
+
+    let mut liar = Liar::new(&register, "gcp");
+    (0..20).for_each(|number| liar.vote(&register, proposal("outage", "azure", 1_000_000 + number)));
+    liar.show(&mut register, "aws");
+    assert!(register.at("aws").last_seq() > 20, "the proposals are stored");
+    assert_eq!(register.at("aws").leaf_budget(&id("gcp"), &epoch), before);
+}
+
+#[test]
 fn a_cloud_writes_no_leaves_for_a_liars_proposals() {
     let mut register = under_rules(register::RULES);
     let (mut liar, size) = (Liar::new(&register, "gcp"), register.at("aws").own_size());

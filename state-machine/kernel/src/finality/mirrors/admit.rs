@@ -73,10 +73,11 @@ impl Ledger {
         }
 
         // Only a log's own cloud is charged, so that it cannot fill this cloud's disk with invented votes. Relayed
-        // leaves have passed the third cloud's budget.
+        // leaves have passed the third cloud's budget, and so have audited ones. A chunk may end beyond the budget, but
+        // not beyond an audit: each correct cloud's audit would otherwise let the other take one more chunk.
         let budget = self.leaf_budget(&chunk.cloud, &chunk.epoch);
-        let is_charged = chunk.cloud == *from && end > have;
-        Ok(if is_charged && is_frozen && end > budget {
+        let is_charged = chunk.cloud == *from && end > have.max(self.most_audited(&chunk.cloud, &chunk.epoch));
+        Ok(if is_charged && is_frozen {
             // A convicted cloud's audits still count, and so do the signatures of its clients.
             Checked::Good(Box::new(LogChunk { bodies: chunk.bodies, ..LogChunk::of_note(chunk.note) }))
         } else if is_charged && chunk.first_index.max(have) >= budget {

@@ -54,24 +54,28 @@ impl Ledger {
         self.limits
     }
 
-    /// The size up to which this cloud reads a log from the cloud that writes it. Leaves that the third cloud relays
-    /// have passed that cloud's budget instead.
+    /// The size up to which this cloud reads a log from the cloud that writes it, beyond what is audited. Leaves that
+    /// the third cloud relays have passed that cloud's budget instead.
     ///
     /// A correct cloud writes one or two leaves for each event that it holds, so its log is at most twice as long as
-    /// another cloud's, or as the list of events here. A convicted cloud has no budget beyond the others' audits.
+    /// another cloud's, or as the list of events here. A proposal counts only once it is decided, because any cloud can
+    /// write those. A convicted cloud has no budget.
     pub fn leaf_budget(&self, cloud: &CloudId, epoch: &EpochId) -> u64 {
-        let at = (cloud.clone(), *epoch);
-        let audits =
-            self.memory.logs.get(&at).into_iter().flat_map(|log| log.claims.values().chain(log.audits.values()));
-        let audited = audits.map(|(size, _)| *size).max().unwrap_or(0);
-        if self.memory.frozen.contains(&at) {
-            return audited;
+        if self.memory.frozen.contains(&(cloud.clone(), *epoch)) {
+            return 0;
         }
 
         let leaves = |of| self.memory.logs.iter().filter(|(at, _)| &at.0 == of).map(|(_, log)| log.size()).sum::<u64>();
         let events =
-            self.genesis.clouds().filter(|other| *other != cloud).map(leaves).fold(self.memory.next_seq, u64::max);
-        audited.max((2 * events).saturating_add(self.limits.unbacked_leaves))
+            self.genesis.clouds().filter(|other| *other != cloud).map(leaves).fold(self.counts().events, u64::max);
+        (2 * events).saturating_add(self.limits.unbacked_leaves)
+    }
+
+    /// The most leaves of a log that any cloud has audited.
+    pub(super) fn most_audited(&self, cloud: &CloudId, epoch: &EpochId) -> u64 {
+        let log = self.memory.logs.get(&(cloud.clone(), *epoch));
+        let audits = log.into_iter().flat_map(|log| log.claims.values().chain(log.audits.values()));
+        audits.map(|(size, _)| *size).max().unwrap_or(0)
     }
 
     /// Whether a cloud was proven to lie in its current epoch.
