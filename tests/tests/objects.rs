@@ -61,6 +61,11 @@ fn two_clouds_create_a_tenant_whose_secret_is_in_no_file() {
     });
     cli.run(&["tenant", "create", "shop", "--max-pending", "9"]).ok();
     cli.run(&["event", "submit", "--tenant", "shop", "--id", "pay-2", "--payload", "5", "--wait", "sealed"]).ok();
+
+    // Without the file, no second secret is made, which a cloud that lags would take.
+    std::fs::remove_file(dir.join("tenants/shop.json")).unwrap();
+    cli.run(&["tenant", "create", "shop"]).expect(3);
+    assert!(!dir.join("tenants/shop.json").exists());
 }
 
 #[test]

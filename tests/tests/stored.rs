@@ -93,6 +93,30 @@ fn a_cursor_an_access_file_and_a_recovery_file_of_the_last_release_still_work() 
 
 /// `tests/stored/make-invoices` made the example. Its second invoice has a credit that rules 9 would work out differently.
 #[test]
+fn the_first_new_tenant_after_an_upgrade_creates_the_seed_and_waits_for_all_clouds() {
+    let mut cluster = unpacked(&stored("2-rules-12-released-fjall.tar.xz"));
+    start_upgraded(&mut cluster);
+    let (cli, file) = (cluster.cli(), cluster.scratch().join("new.toml").display().to_string());
+    std::fs::write(&file, "[[tenant]]\nname = 'new'").unwrap();
+    let planned = cli.json(&["apply", "-f", &file, "--plan"]);
+    assert_eq!([0, 1].map(|at| &planned["objects"][at]["kind"]), ["seed", "tenant"]);
+
+    // The first attempt leaves a seed that is not sealed, and a plan then says what a second attempt would.
+    cluster.kill_cloud("gcp");
+    for more in [&["--timeout", "5s"][..], &["--plan"], &[]] {
+        let refused = cli.run(&[&["apply", "-f", &file], more].concat()).expect(3);
+        assert!(refused.stderr.contains("once every cloud has seen it"), "{}", refused.stderr);
+    }
+
+    cluster.run_cloud("gcp");
+    eventually("the seed is sealed", LIMIT, || {
+        let applied = cli.run(&["apply", "-f", &file]);
+        check(applied.code == 0, || applied.stderr.clone())
+    });
+    cli.run(&["event", "submit", "--tenant", "new", "--id", "first", "--payload", "1", "--wait", "sealed"]).ok();
+}
+
+#[test]
 fn invoices_that_rules_8_closed_keep_their_bytes_also_at_a_renewed_cloud() {
     keeps_invoices("2-rules-8", ["6", "-750"]);
 }

@@ -63,7 +63,6 @@ pub struct Tenants {
 impl From<&Registered> for TenantRequest {
     fn from(tenant: &Registered) -> Self {
         let Registered { id, secret, confirm, keys, unsigned, max_pending } = tenant.clone();
-        let secret = Some(secret).filter(|secret| *secret != TenantSecret::WITHHELD);
-        Self { id, secret, confirm, keys, unsigned, max_pending }
+        Self { id, secret: Some(secret), confirm, keys, unsigned, max_pending }
     }
 }

@@ -1,6 +1,7 @@
 //! `--plan`: the clouds judge the changes that `apply` would send.
 
 use super::plan::Step;
+use super::seed;
 use super::send::{Sender, summed_up};
 use super::split::{Wave, split};
 use super::{AccountArgs, Cluster, make};
@@ -17,10 +18,11 @@ impl Sender<'_> {
     pub(super) async fn dry_run(&self, waves: &[Wave], account: &AccountArgs) -> Result<(), Failure> {
         let changes: Vec<&Vec<Step>> = waves.iter().flat_map(|wave| &wave.changes).collect();
         let (judged, rest) = changes.split_at(changes.len().min(MAX_CHANGES));
+        let has_seed = !changes.iter().copied().flatten().any(seed::is_created_by);
         let mut operations = Vec::new();
         for steps in judged {
             self.check_tenants(steps, true).await?;
-            operations.push(self.with_placeholders(steps)?);
+            operations.push(self.with_placeholders(steps, has_seed)?);
         }
         let request = DryRunRequest::new(self.cluster.signing_key(account)?, operations);
         let refusals = self.cluster.client.dry_run_refusals(&request).await?;
@@ -53,13 +55,22 @@ impl Sender<'_> {
         if changes.len() > MAX_CHANGES {
             tercet::tell!("note: the effect in money covers only the first {MAX_CHANGES} of {} changes", changes.len());
         }
-        let operations = changes.iter().take(MAX_CHANGES).map(|steps| self.with_placeholders(steps));
+        let operations = changes.iter().take(MAX_CHANGES).map(|steps| self.with_placeholders(steps, false));
         let request = DryRunRequest::new(None, operations.collect::<Result<_, _>>()?);
         Ok(self.cluster.client.dry_run_billing(&request).await?)
     }
 
-    fn with_placeholders(&self, steps: &[Step]) -> Result<Vec<Operation>, Failure> {
-        steps.iter().map(|step| self.operation(&make::with_placeholders(&self.cluster.context, step)?)).collect()
+    /// A new tenant keeps a stand-in secret unless the cluster `has_seed`, because a dry run seals nothing.
+    fn with_placeholders(&self, steps: &[Step], has_seed: bool) -> Result<Vec<Operation>, Failure> {
+        let context = &self.cluster.context;
+        let operation = |step: &Step| {
+            let mut step = step.clone();
+            if has_seed && seed::is_needed_by(context, &step)? {
+                step.makes.retain(|name| *name != "secret");
+            }
+            self.operation(&make::with_placeholders(context, &step)?)
+        };
+        steps.iter().map(operation).collect()
     }
 }
 

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use std::path::PathBuf;
 use tercet::agent::AgentKey;
 use tercet::context::Context;
-use tercet::tenants::{NewTenant, add_key, described, prepare, prepare_declared, read_or_make_key};
+use tercet::tenants::{NewTenant, add_key, prepare, prepare_declared, read_or_make_key};
 use tercet_cli_kit::exit::Failure;
 use tercet_core::accounts::ACCOUNT;
 use tercet_core::accounts::AccountId;
@@ -25,6 +25,8 @@ pub struct Made {
     pub secrets: Vec<[u8; 32]>,
     /// The files that were newly created.
     pub files: Vec<PathBuf>,
+    /// Likewise, those that hold no secret.
+    settings: Vec<PathBuf>,
 }
 
 impl Made {
@@ -49,7 +51,7 @@ impl Made {
     /// Removes the generated files after a failed change, so that they are not mistaken for those of an existing
     /// object.
     pub fn undo(&self) {
-        for file in &self.files {
+        for file in self.files.iter().chain(&self.settings) {
             let _ = std::fs::remove_file(file);
         }
     }
@@ -58,7 +60,10 @@ impl Made {
         let id = TenantId::new(&step.id.name)?;
         let (key, description) = context.tenant_files(&id);
         let field = |name: &str| step.after.as_ref().and_then(|spec| spec.get(name)).cloned().unwrap_or_default();
-        let keys = || serde_json::from_value(field("keys")).map_err(|error| Failure::usage(error.to_string()));
+        let keys = || {
+            let keys = serde_json::from_value::<Option<_>>(field("keys"));
+            keys.map(Option::unwrap_or_default).map_err(|error| Failure::usage(error.to_string()))
+        };
         if !step.makes.contains(&"secret") {
             // The tenant already has its secret, so only a local signing key is added to its keys.
             let mut keys = keys()?;
@@ -67,17 +72,18 @@ impl Made {
             set(step, "keys", json!(keys));
             return Ok(());
         }
-        self.files.extend([key, description.clone()].into_iter().filter(|path| !path.exists()));
+        self.files.extend((!key.exists()).then_some(key));
+        self.settings.extend((!description.exists()).then(|| description.clone()));
         let new = NewTenant {
             id,
             confirm: if field("confirm") == json!("manual") { Confirm::Manual } else { Confirm::Auto },
             unsigned: field("unsigned") == json!(true),
             max_pending: field("maxPending").as_u64().unwrap_or_default(),
         };
-        let tenant = match step.makes.contains(&"keys") {
-            true => prepare_declared(context, &new, Vec::new()).and_then(|_| prepare(context, &new))?.0,
-            false => prepare_declared(context, &new, keys()?)?,
-        };
+        let mut tenant = prepare_declared(context, &new, keys()?)?;
+        if step.makes.contains(&"keys") {
+            tenant = prepare(context, &new)?.0;
+        }
         let Tenant { keys, secret, unsigned, .. } = tenant;
         if unsigned != new.unsigned {
             let why = format!("{} says that unsigned is {unsigned}, which cannot be changed", description.display());
@@ -127,15 +133,6 @@ impl Made {
         set(step, "secret", json!(secret_content(&secret).key.id()));
         self.secrets.push(secret);
     }
-}
-
-/// Whether the step creates a tenant whose secret derives from the cluster's seed.
-pub fn needs_seed(context: &Context, step: &Step) -> Result<bool, Failure> {
-    if step.id.kind != TENANT || !step.makes.contains(&"secret") {
-        return Ok(false);
-    }
-    let known = described(context, &TenantId::new(&step.id.name)?)?;
-    Ok(known.is_none_or(|known| known.secret == TenantSecret::WITHHELD))
 }
 
 /// The step with stand-ins for its generated fields, for a dry run. It writes no file.

@@ -16,6 +16,7 @@ pub mod money;
 pub mod one;
 pub mod plan;
 pub mod read;
+mod seed;
 mod send;
 pub mod services;
 mod sets;
@@ -25,7 +26,7 @@ mod split;
 mod yaml;
 
 pub use guards::LossArgs;
-pub use send::{carry_out, in_force, provide_seed, send_one};
+pub use send::{carry_out, in_force, send_one};
 
 use clap::Args;
 use futures::stream::{StreamExt, TryStreamExt, iter};

@@ -3,9 +3,10 @@
 use super::adopt::Left;
 use super::guards::confirm_losses;
 use super::kinds::TENANT;
-use super::make::{Made, needs_seed, omit_unusable_agent_keys};
-use super::one::{no_secret, put};
+use super::make::{Made, omit_unusable_agent_keys};
+use super::one::no_secret;
 use super::plan::{self, Shown, Step};
+use super::seed;
 use super::sources::{self, Sources};
 use super::split::split;
 use super::{ChangeArgs, Cluster, Plan, first_of, money};
@@ -18,13 +19,12 @@ use tercet::objects::{Author, Draft};
 use tercet::tenants::described;
 use tercet::terminal::grouped;
 use tercet::{Client, Error, OneCloud, Reply, Unverified};
-use tercet_api::kinds::{self, Spec};
+use tercet_api::kinds;
 use tercet_api::objects::{ChangeAnswer, Standing};
-use tercet_cli_kit::exit::{Failure, NO_QUORUM, REFUSED, TIMED_OUT, WAITING};
+use tercet_cli_kit::exit::{Failure, REFUSED, TIMED_OUT, WAITING};
 use tercet_cli_kit::output::{self, Colour, paint};
 use tercet_core::ids::{CloudId, Hash, TenantId};
 use tercet_core::register::change::Operation;
-use tercet_core::tenants::{SEED, SeedSpec};
 use tokio::time::{Instant, sleep};
 
 /// How many changes are in flight at a time.
@@ -65,6 +65,7 @@ pub async fn carry_out(cluster: &Cluster<'_>, args: &ChangeArgs, plan: Plan) -> 
     let (globals, why) = (cluster.globals, args.why()?);
     let Plan { mut steps, unchanged, after, file, left, exposed_at, on_loss } = plan;
     omit_unusable_agent_keys(&mut steps);
+    cluster.plan_seed(&mut steps).await?;
     cluster.find_losses(&mut steps).await;
     let mut sender = Sender { cluster, why, after, file: file.as_ref(), begun: Instant::now() };
     let billing = sender.billing_effect(&steps).await.unwrap_or_else(|failure| {
@@ -107,9 +108,9 @@ pub async fn carry_out(cluster: &Cluster<'_>, args: &ChangeArgs, plan: Plan) -> 
         return shown(&steps, &[]);
     }
     let author = args.account.author(&cluster.context)?;
-    provide_seed_for(cluster, &author, &steps).await?;
+    let (mut applied, seeded) = sender.send_seed(&author, &mut steps).await?;
     let (total, mut done, mut told) = (steps.len() as u64, 0, Instant::now());
-    let (mut applied, mut sent, mut failures) = (Vec::new(), Vec::<Sent>::new(), Vec::new());
+    let (mut sent, mut failures) = (Vec::from_iter(seeded), Vec::new());
     for wave in split(steps)? {
         // A change that waits could come into force after those that depend on it.
         let is_waiting = sent.iter().any(|sent| sent.answer.standing == Standing::Waiting);
@@ -173,37 +174,17 @@ pub async fn send_one(
     mut steps: Vec<Step>,
 ) -> Result<ChangeAnswer, Failure> {
     omit_unusable_agent_keys(&mut steps);
-    provide_seed_for(cluster, author, &steps).await?;
+    cluster.plan_seed(&mut steps).await?;
     let sender = Sender { cluster, why: why.to_owned(), after, file: None, begun: Instant::now() };
+    if let (_, Some(seeded)) = sender.send_seed(author, &mut steps).await?
+        && steps.is_empty()
+    {
+        return Ok(seeded.answer);
+    }
+
     let (_, sent) = sender.send(author, steps).await;
     let sent = sent?;
     if sent.waits { Err(sent.waiting()) } else { Ok(sent.answer) }
-}
-
-/// Creates the cluster's seed unless it exists, and waits until it is sealed.
-pub async fn provide_seed(cluster: &Cluster<'_>, author: &Author) -> Result<(), Failure> {
-    let id = SeedSpec::id();
-    if cluster.object(&id).await?.is_some() {
-        return Ok(());
-    }
-
-    let why = "tenants' secrets derive from it".to_owned();
-    let sender = Sender { cluster, why, after: cluster.height().await?, file: None, begun: Instant::now() };
-    let sent = sender.send(author, put(id, Spec::new(), None, &[])?).await.1?;
-    if sent.waits {
-        let why = "a new tenant needs the cluster's seed, which counts once every cloud has seen it";
-        return Err(Failure::new(NO_QUORUM, format!("{why}; it waits for {}, so try again later", sent.awaited())));
-    }
-    Ok(())
-}
-
-async fn provide_seed_for(cluster: &Cluster<'_>, author: &Author, steps: &[Step]) -> Result<(), Failure> {
-    for step in steps {
-        if needs_seed(&cluster.context, step)? {
-            return provide_seed(cluster, author).await;
-        }
-    }
-    Ok(())
 }
 
 /// Fails with a distinct exit code if a change is still waiting.
@@ -236,6 +217,22 @@ impl Sent {
 }
 
 impl Sender<'_> {
+    /// Takes the seed's creation out of the steps, if they have it, and waits until it is sealed.
+    async fn send_seed(&self, author: &Author, steps: &mut Vec<Step>) -> Result<(Vec<Step>, Option<Sent>), Failure> {
+        let creation = Vec::from_iter(steps.extract_if(.., |step| seed::is_created_by(step)));
+        if creation.is_empty() {
+            return Ok((creation, None));
+        }
+
+        let (creation, sent) = self.send(author, creation).await;
+        let sent = sent?;
+        if sent.waits {
+            let why = "a new tenant needs the cluster's seed, which counts once every cloud has seen it";
+            return Err(Failure::new(REFUSED, format!("{why}; it waits for {}, so try again later", sent.awaited())));
+        }
+        Ok((creation, Some(sent)))
+    }
+
     async fn send(&self, author: &Author, mut steps: Vec<Step>) -> (Vec<Step>, Result<Sent, Failure>) {
         let mut made = Made::default();
         let filled = match self.check_tenants(&steps, false).await {
@@ -302,7 +299,7 @@ impl Sender<'_> {
             let is_nothing = error.outcome() == Outcome::None;
             (self.refused(steps, error), is_nothing)
         })?;
-        let needs_seal = steps.iter().any(|step| step.names_administrators() || step.id.kind == SEED);
+        let needs_seal = steps.iter().any(|step| step.names_administrators() || seed::is_created_by(step));
         if answer.standing == Standing::InForce && needs_seal {
             answer = self.until_seen(answer).await;
         }

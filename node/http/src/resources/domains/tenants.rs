@@ -15,6 +15,7 @@ use tercet_api::schemas::{IdempotencyKey, Name};
 use tercet_api::tenants::{Tenant as View, TenantAnswer, TenantRequest, Tenants};
 use tercet_core::accounts::Right;
 use tercet_core::command::Command;
+use tercet_core::content::TenantSecret;
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::TenantId;
 use tercet_core::mutant;
@@ -60,7 +61,9 @@ pub async fn put(
         let detail = format!("the path names tenant {id} but the body names {named}; make them the same");
         return Err(Problem::invalid(detail));
     }
-    let secret = match secret {
+
+    // The file of a tenant whose secret is derived has a placeholder, which must never become a secret.
+    let secret = match secret.filter(|secret| *secret != TenantSecret::WITHHELD) {
         Some(secret) => secret,
         None => context.tenant(&id).await?.secret,
     };

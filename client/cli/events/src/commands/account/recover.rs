@@ -11,7 +11,7 @@ use tercet::plan::spec_of;
 use tercet::tenants::{read_or_make_key, write_secret};
 use tercet_api::kinds::Spec;
 use tercet_cli_apply::declared::one::put;
-use tercet_cli_apply::declared::{Cluster, provide_seed, send_one};
+use tercet_cli_apply::declared::{Cluster, send_one};
 use tercet_cli_kit::exit::{Failure, REFUSED, WAITING};
 use tercet_cli_kit::output;
 use tercet_cli_kit::session::{DEFAULT_TIMEOUT, Globals};
@@ -87,8 +87,7 @@ pub async fn run(globals: &Globals, command: &Recover) -> Result<(), Failure> {
 
     let mut done = Ok(());
     let author = Author::new(genesis.fed_id(), key).with_roots(roots);
-    let is_changed = !steps.is_empty();
-    if is_changed {
+    if !steps.is_empty() {
         done = send_one(&cluster, &author, "recovered with root keys", after, steps).await.map(drop);
     }
     if let Err(failure) = &done
@@ -105,8 +104,20 @@ pub async fn run(globals: &Globals, command: &Recover) -> Result<(), Failure> {
     show(&cluster, &command.name, &path)?;
     done?;
 
-    // All three clouds have just answered, so the first tenant need not wait for them.
-    if is_changed { provide_seed(&cluster, &author).await } else { Ok(()) }
+    // The account is an administrator whatever becomes of this, and the first new tenant would try again.
+    if let Err(failure) = create_seed(&cluster, &author).await {
+        tercet::tell!("note: {}", failure.message);
+    }
+    Ok(())
+}
+
+/// A new administrator needs all three clouds, and so does the seed. With both done now, no later tenant waits for one.
+async fn create_seed(cluster: &Cluster<'_>, author: &Author) -> Result<(), Failure> {
+    let steps = cluster.missing_seed().await?;
+    if !steps.is_empty() {
+        send_one(cluster, author, "recovered with root keys", cluster.height().await?, steps).await?;
+    }
+    Ok(())
 }
 
 fn show(cluster: &Cluster<'_>, name: &AccountId, path: &Path) -> Result<(), Failure> {

@@ -98,6 +98,12 @@ async fn create(globals: &Globals, cluster: &Cluster<'_>, command: &Create) -> R
     let (key, description) = context.tenant_files(&command.name);
     // A tenant that is created again, as after a renewal, keeps the settings in its local file.
     let known = described(context, &command.name)?;
+
+    // A cloud that lags would take a second secret, and could then not tell that two events have the same id.
+    if known.is_none() && cluster.knows_tenant(&command.name).await? {
+        return Err(Failure::new(REFUSED, no_secret(&command.name, &description)));
+    }
+
     let new = wanted(command, known.as_ref());
     let had_key = key.exists();
     let (mut tenant, fresh) = prepare_from(context, known, &new)?;

@@ -11,7 +11,7 @@ use tercet_cli_kit::session::Globals;
 /// Create and list tenants
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Create a tenant on every cloud, with a new secret and key
+    /// Create a tenant on every cloud, with a new key
     Create(create::Create),
     /// List the tenants and the clouds that know them
     List(list::List),
