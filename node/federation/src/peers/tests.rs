@@ -138,6 +138,23 @@ async fn an_idle_federation_sends_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_idle_register_sends_nothing() {
+    let sim = Sim::start(1).await;
+    for name in ["aws", "azure"] {
+        sim.propose_outage(name).await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+
+    // The term's first block is empty, and the second has the proposal.
+    sim.until(|| sim.read("gcp", |view| view.state.register().sealed()) >= 2, "the proposal is sealed").await;
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    let before = sim.federation_frames();
+    tokio::time::sleep(Duration::from_secs(600)).await;
+    assert_eq!(sim.federation_frames(), before);
+    sim.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_tenant_that_one_cloud_learns_late_gets_its_votes_in_the_end() {
     let sim = Sim::start_without_tenant(1).await;
     sim.put_tenant("gcp").await;

@@ -178,7 +178,7 @@ debug_redacted!(TenantSecret);
 
 impl TenantSecret {
     /// Stands for a secret that only the clouds have, in a tenant's file.
-    pub const WITHHELD: Self = Self([0; 32]);
+    pub const WITHHELD: Self = Self(*b"only the clouds hold this secret");
 
     /// The salt that hides an event's key in its tag.
     pub fn key_salt(&self, key: &EventKey) -> Hash {

@@ -9,11 +9,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tercet_core::command::{Command, Reply};
 use tercet_core::content::{Content, TenantSecret};
+use tercet_core::declared::ObjectId;
 use tercet_core::epochs::{Opening, RenewalApproval};
 use tercet_core::events::{self, Level, Submission};
 use tercet_core::genesis::{Genesis, Voter};
 use tercet_core::ids::{CloudId, EventKey, Hash, NodeId, TenantId};
 use tercet_core::mirrors::{self, LogChunk};
+use tercet_core::register::{self, motion::DesiredState};
 use tercet_core::rejection::Rejection;
 use tercet_core::signature::{Signature, SigningKey};
 use tercet_core::tenants::{self, Confirm, Tenant, TenantSignature};
@@ -380,6 +382,14 @@ impl Sim {
 
     pub async fn change_tenant(&self, name: &str, tenant: Tenant) {
         self.propose(name, Command::Tenants(tenants::Command::Put(tenant))).await;
+    }
+
+    /// Has a cloud propose that gcp is recorded as down, or vote for that.
+    pub async fn propose_outage(&self, name: &str) {
+        let (id, spec) = (ObjectId::new("outage", "gcp"), Some(br#"{"health":"down"}"#.to_vec()));
+        let wishes = vec![DesiredState { id, replaces: None, spec, why: String::new(), fresh_ms: 5_000 }];
+        let at = self.federation(name).await.shared.env.wall.now();
+        self.propose(name, Command::Register(register::Command::Move { at, wishes })).await;
     }
 
     pub async fn submit(&self, name: &str, id: &str) {
