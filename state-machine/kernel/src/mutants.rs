@@ -104,7 +104,7 @@ planted! {
 
     // ---- Bugs planted for mutation testing in votes, levels and certificates ----
     RandomSalt, Core, "state-machine/kernel/src/finality/events/apply.rs", "each leaf salts its content hash anew";
-    SecretPerCreation, Model, "state-machine/kernel/src/register/advance.rs", "each change that creates a tenant gives it another secret";
+    SecretPerCreation, Core, "state-machine/kernel/src/register/advance.rs", "each change that creates a tenant gives it another secret";
     ContentHashOverEnvelope, Core, "state-machine/kernel/src/finality/events/apply.rs", "a vote's content hash covers the envelope";
     QuorumOfOne, Core, "state-machine/kernel/src/finality/events/level.rs", "one vote of three is a quorum";
     FinalWithoutAudits, Core, "state-machine/kernel/src/finality/events/level.rs", "votes count before anybody audited them";

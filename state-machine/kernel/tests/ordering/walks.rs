@@ -16,11 +16,10 @@ fn a_thousand_walks_are_safe_and_can_go_on() {
     walks(0..1_000);
 }
 
-/// `ORDERING_WALKS=N` runs more seeds.
 #[test]
 #[ignore = "takes minutes"]
 fn further_walks_are_safe_and_can_go_on() {
-    walks(1_000..std::env::var("ORDERING_WALKS").map_or(20_000, |walks| walks.parse().expect("a number")));
+    walks(1_000..20_000);
 }
 
 fn walks(seeds: std::ops::Range<u64>) {
