@@ -47,7 +47,7 @@ pub struct Author {
 /// A change before it is signed. Its operations are applied atomically.
 #[derive(Debug, Clone, Default)]
 pub struct Draft {
-    /// The register's height when the author read it (`height` of an answer). The change expires 10,000 links later.
+    /// The register's height when the author read it (`height` of an answer). The change expires 10,000 blocks later, but not within seven days.
     pub after: u64,
     /// The objects to write or delete. [`Edit::operation`](crate::plan::Edit::operation) builds one.
     pub operations: Vec<Operation>,

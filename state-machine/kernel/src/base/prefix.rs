@@ -57,6 +57,8 @@ pub enum Prefix {
     FetchedPages = 0xad,
     /// The table of the accepts that have sealed blocks.
     Seals = 0xae,
+    /// The table of the height of each day's first block.
+    FirstBlocks = 0xaf,
     /// The row with the timers and budgets by which a cloud delayed its votes on blocks.
     RegisterPace = 0x8c,
     /// The row with the progress of a cloud that is far behind, and the table of the pages that it has yet to execute.

@@ -192,3 +192,5 @@ pub const OWN_HEADS_SINCE: u32 = 13;
 pub const TERMS_SINCE: u32 = 13;
 /// The version of the register rules that added the `seed` kind, and tenants whose secrets derive from it.
 pub const SEED_SINCE: u32 = 13;
+/// From this version of the register rules, a change expires only after seven days, however many blocks have followed.
+pub const CHANGE_DAYS_SINCE: u32 = 13;

@@ -6,7 +6,9 @@ use super::change::{self, Change};
 use super::execute::{Context, Listed, execute};
 use super::link::{Block, Place, Results};
 use super::objects::{LINKS, OBJECTS, OUTCOMES, Outcome, UNDO, Undo, key, key_of_link};
-use super::{CHANGES, Changed, Effect, Fact, Kinds, RULES, SECRETS, SYSTEM, expiry, motion, rules, secret_values};
+use super::{
+    CHANGES, Changed, Effect, Fact, Kinds, RULES, SECRETS, SYSTEM, change_age, expiry, motion, rules, secret_values,
+};
 use crate::base::declared::{Declarer, ObjectId};
 use crate::base::records::{Fatal, Records, RecordsMut, Row};
 use crate::base::rejection::reply;
@@ -232,6 +234,7 @@ impl Register {
         let mut results = Writer::new(domain::RESULTS).raw(&before.results.hash.0).raw(&place.link.0);
         let mut undo_log = UndoLog { records: &mut *tx.records, before: Vec::new(), failed: None };
         let rules = rules::enter(&mut undo_log, kinds, link.rules)?;
+        change_age::note(&mut undo_log, link, rules)?;
 
         let mut carried_out = Vec::new();
         for (hash, change) in changes {

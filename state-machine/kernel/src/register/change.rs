@@ -20,7 +20,8 @@ const CONTENT_TYPE: &str = "application/json";
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Change {
-    /// The register's height as the change's author saw it. The change expires `MAX_AGE` blocks later.
+    /// The register's height as the change's author saw it. The change expires `MAX_AGE` blocks later, but not
+    /// within seven days.
     pub after: u64,
     /// The key that signs the change. It identifies the author's account.
     pub key: PublicKey,

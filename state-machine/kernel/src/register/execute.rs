@@ -10,7 +10,7 @@ use super::link::Block;
 use super::motion::{self, Motion};
 use super::objects::{NEEDED, OBJECTS, Object, VERSIONS, key, key_of_need};
 use super::rights::Author;
-use super::{Kinds, MAX_AGE, VALIDATED_SINCE, credentials, limits, proposal_age};
+use super::{Kinds, MAX_AGE, VALIDATED_SINCE, change_age, credentials, limits, proposal_age};
 use crate::base::declared::{Edit, MAX_NAME_BYTES, Needs, ObjectId, Objects, parse_spec, singleton};
 use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, Hash};
@@ -189,7 +189,7 @@ fn author_and_operations<'a>(
     at: &Context<'_>,
 ) -> Answer<(Author, &'a [Operation])> {
     match listed {
-        Listed::Change(change) if change.after.saturating_add(MAX_AGE) < at.link.height => {
+        Listed::Change(change) if change_age::has_expired(records, change.after, at.link)? => {
             refuse(Code::ChangeVoid, format!("the change is more than {MAX_AGE} links old; submit it again"))
         }
         Listed::Change(change) => Ok((Author::of(records, change, at)?, &change.operations[..])),

@@ -14,6 +14,7 @@ pub mod accounts;
 mod advance;
 mod apply;
 pub mod change;
+mod change_age;
 mod credentials;
 pub mod driver;
 mod dry_run;
@@ -86,7 +87,7 @@ pub const MAX_LINK_BYTES: usize = 1 << 20;
 /// The maximum number of operations in one change.
 pub const MAX_OPERATIONS: usize = 1_024;
 /// A change records how many blocks had been executed when its author read the register. The change expires if more
-/// than this many further blocks are executed before it.
+/// than this many further blocks are executed before it, and seven days have passed (`change_age.rs`).
 pub const MAX_AGE: u64 = 10_000;
 pub use crate::finality::mirrors::MAX_JUMP;
 /// The maximum number of changes that may be pending in one cloud.
