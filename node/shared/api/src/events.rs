@@ -61,7 +61,7 @@ pub struct PlainEvent {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schemas", schema(content_encoding = "base64"))]
     pub payload_base64: Option<String>,
-    /// An earlier event that this one supersedes.
+    /// An earlier event that this one supersedes. Its id alone, as a string, stands for that id under this event's source.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schemas", schema(value_type = Option<Key>))]
     pub supersedes: Option<EventKey>,

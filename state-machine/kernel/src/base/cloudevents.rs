@@ -246,7 +246,7 @@ pub fn from_plain_json(tenant: &TenantId, event: Json<'_>) -> Result<(Content, O
             "contentType" => content_type = Some(string("contentType", value)?),
             "payload" => payload = Some(value),
             "payloadBase64" => base64 = Some(decode_base64("payloadBase64", value)?),
-            "supersedes" => supersedes = Some(key_from_json(value)?),
+            "supersedes" => supersedes = Some(value),
             "signature" => signature = Some(signature_from_json(&value)?),
             _ => return Err(EventError::UnknownField(shorten(&name))),
         }
@@ -261,6 +261,7 @@ pub fn from_plain_json(tenant: &TenantId, event: Json<'_>) -> Result<(Content, O
 
     let id = id.ok_or(EventError::Missing("id"))?;
     let key = EventKey::new(source.unwrap_or_default(), id)?;
+    let supersedes = supersedes.map(|value| key_from_json(value, key.source())).transpose()?;
     let content_type = content_type.unwrap_or_else(|| JSON_TYPE.to_owned());
     let content = build(tenant, key, Vec::new(), Some(&content_type), supersedes, payload)?;
     Ok((content, signature))
@@ -307,7 +308,12 @@ pub fn signature_from_text(text: &[u8]) -> Result<TenantSignature, EventError> {
     signature_from_json(&canonical::parse(text)?)
 }
 
-fn key_from_json(value: Json<'_>) -> Result<EventKey, EventError> {
+/// Parses the key of a superseded event: an object, or an id under the event's `own_source`.
+fn key_from_json(value: Json<'_>, own_source: &str) -> Result<EventKey, EventError> {
+    if matches!(value, Json::String(_)) {
+        return Ok(EventKey::new(own_source, string("supersedes", value)?)?);
+    }
+
     let mut source = None;
     let mut id = None;
     for (name, value) in members(value)? {

@@ -1,7 +1,7 @@
 //! Batch submission. A batch becomes one command, so it costs one Raft round, and a batch signature costs one verification. Each event
 //! gets its own result.
 
-use super::events::Verifier;
+use super::events::{Verifier, expect_no_misspelt_correction};
 use super::forms::{BATCH, JSON};
 use super::respelled::Spelled;
 use super::view;
@@ -77,6 +77,7 @@ pub async fn submit_batch(
     for event in events {
         let checked = event.and_then(|(hash, content, signature)| {
             over_quota.next().flatten().map_or(Ok(()), Err)?;
+            expect_no_misspelt_correction(&content)?;
             if !is_verified {
                 verifier.check(&hash, signature.as_ref())?;
             }

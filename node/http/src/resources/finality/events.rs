@@ -24,7 +24,7 @@ use std::sync::Arc;
 use tercet_api::confirmers::EventAnswer;
 use tercet_api::events::{Event, LevelsAnswer, LevelsRequest, MAX_LEVELS, PlainEvent, Receipt, level_name};
 use tercet_api::schemas::{CloudEvent, EventId, EventSource, IdempotencyKey, Name};
-use tercet_core::cloudevents;
+use tercet_core::cloudevents::{self, SUPERSEDES_ID, SUPERSEDES_SOURCE};
 use tercet_core::content::{Content, MAX_PAYLOAD_BYTES};
 use tercet_core::events::{Counts, Level, Submission};
 use tercet_core::ids::{EventKey, FedId, Hash, TenantId};
@@ -117,6 +117,7 @@ pub async fn submit(
     drop(bytes);
     context.over_quota(&known, &[&content.key])?.pop().flatten().map_or(Ok(()), Err)?;
     let hash = content.hash();
+    expect_no_misspelt_correction(&content)?;
     Verifier::new(context.fed, &known).check(&hash, signature.as_ref())?;
     let spelled = Spelled::new(&content, hash);
     context.log_events(&known, [&content.key]);
@@ -152,6 +153,19 @@ fn location(tenant: &TenantId, key: &EventKey) -> String {
         url.query_pairs_mut().append_pair("source", key.source());
     }
     url.query().map_or_else(|| url.path().to_owned(), |query| format!("{}?{query}", url.path()))
+}
+
+/// Refuses an attribute that looks like the mark of a correction and is none. The event would count beside its original.
+pub(super) fn expect_no_misspelt_correction(content: &Content) -> Result<(), Problem> {
+    const NEAR_MISSES: [&str; 5] = ["supersede", "supersedes", "supersedeid", SUPERSEDES_ID, SUPERSEDES_SOURCE];
+    let is_near_miss = |name: &&String| NEAR_MISSES.contains(&name.replace("superc", "supers").as_str());
+    match content.attributes.iter().map(|(name, _)| name).find(is_near_miss) {
+        Some(name) => Err(Problem::invalid(format!(
+            "the attribute \"{name}\" does not make a correction; name the earlier event in \"{SUPERSEDES_ID}\", and in \
+             \"{SUPERSEDES_SOURCE}\" if its source differs"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Parses an event's content and signature, in the format that the headers declare.
