@@ -43,7 +43,7 @@ fn a_cut_comes_by_time_with_corrections_after_their_events_and_resumes_anywhere(
     cli.run(&["tenant", "create", "pay"]).ok();
     let at = |minute: u32| format!("2027-01-04T09:{minute:02}:00Z");
 
-    // Auditing starts after the import, so the first cut has all of it.
+    // No reader waits, so the first cut has the whole import.
     let events = [
         json!({ "id": "untimed", "data": "\u{202e}\u{7f}" }),
         json!({ "id": "refund", "type": "refund", "subject": "ann", "time": at(3), "data": null }),
@@ -87,6 +87,33 @@ fn the_table_marks_a_correction_and_no_source_hides_a_users_event() {
 
     let table = cli.run(&["event", "feed", "--cut"]).ok().text();
     assert!(table.contains("1 (supersedes pay-1)") && table.contains("pay-3"), "{table}");
+}
+
+#[test]
+fn a_reader_from_now_gets_later_events_without_set_up_while_a_cloud_lies_and_then_hangs() {
+    let cluster = Cluster::small();
+    let Some(liar) = StandIn::start(&cluster, "aws-1") else { return };
+    let cli = cluster.cli();
+    let pay = |id: &str| {
+        cli.run(&["event", "submit", "--id", id, "--payload", "1", "--wait", "final", "--cloud", "gcp"]).ok()
+    };
+    pay("early");
+    assert!(ids(&feed(&cli, &["--cut"])).contains(&"early"));
+
+    let now = cli.run(&["event", "feed", "--from", "Now"]).ok().stderr;
+    let now = now.rsplit_once("--from ").unwrap().1.trim();
+    liar.replace(r#"\{"position":[^}]*\}"#, " ");
+    let reader = liar.cli.start(&["event", "feed", "--from", now, "--follow", "-o", "json"]);
+
+    // Without a reader, the next cut would take a minute.
+    let arrives = |id: &str| {
+        pay(id);
+        eventually(id, Duration::from_secs(30), || check(reader.output().contains(id), || reader.output()));
+    };
+    arrives("while-lying");
+    cluster.pause("aws-1");
+    arrives("while-hanging");
+    assert!(!reader.output().contains("early"), "{}", reader.output());
 }
 
 #[test]
@@ -182,10 +209,7 @@ fn the_guides_consumer_books_each_event_once_through_kills_a_restart_a_renewal_a
     // A repeated event must fail here, and not be skipped.
     let consumer = consumer.replace("OR IGNORE INTO entries", "INTO entries");
 
-    let schedule = cluster.scratch().join("audit.toml");
-    std::fs::write(&schedule, "[audit]\ncut_every = \"5s\"\n").unwrap();
     cluster.cli().run(&["tenant", "create", "pay"]).ok();
-    cluster.cli().run(&["apply", "-f", schedule.to_str().unwrap()]).ok();
     let socket = cluster.scratch().join("books.sock");
     for part in 0..PARTS {
         let _proxy = liar.cli.start(&["proxy", "--socket", socket.to_str().unwrap(), "--cloud", CLOUDS[part % 3]]);

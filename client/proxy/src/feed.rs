@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet::audit_log::Resumed;
 use tercet::client::Route;
-use tercet::feed::{Feed, FeedCursor, Filter, MAX_PAGE};
+use tercet::feed::{Feed, FeedCursor, Filter, MAX_PAGE, Start};
 use tercet::http::Call;
 use tercet_api::audit_log::{Cursor, RESUME_FROM};
 use tercet_core::ids::TenantId;
@@ -39,10 +39,11 @@ impl Readers {
         readers.remove(at)
     }
 
-    fn keep(&self, feed: Feed) {
+    fn keep(&self, mut feed: Feed) {
         let mut readers = lock(&self.0);
+        readers.iter().for_each(|other| feed.share_index(other));
         readers.push_back(feed);
-        while readers.len() > MAX_READERS || readers.iter().map(Feed::held).sum::<usize>() > MAX_HELD {
+        while readers.len() > MAX_READERS || Feed::held_by(readers.iter()) > MAX_HELD {
             readers.pop_front();
         }
     }
@@ -56,7 +57,7 @@ pub fn routes() -> Router<Arc<Cluster>> {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct FeedSearch {
     #[serde(default)]
-    after: FeedCursor,
+    after: Start,
     limit: Option<usize>,
     #[serde(rename = "type")]
     kind: Option<String>,
@@ -78,8 +79,9 @@ async fn feed(
     filter.subject = search.subject;
     filter.settled = search.settled;
 
-    let kept = cluster.feeds.take((&tenant, &filter), search.after);
-    let mut feed = kept.unwrap_or_else(|| cluster.client.feed(&tenant, filter, search.after));
+    let after = cluster.client.feed_cursor(&tenant, &filter, search.after).await?;
+    let kept = cluster.feeds.take((&tenant, &filter), after);
+    let mut feed = kept.unwrap_or_else(|| cluster.client.feed(&tenant, filter, after));
     let page = feed.next(limit, Duration::from_millis(search.wait_ms).min(MAX_WAIT)).await?;
     cluster.feeds.keep(feed);
     Ok(Proof::Quorum.json(page))

@@ -121,3 +121,8 @@ def test_the_feed_has_typed_events_and_resumes_at_a_cursor(client: Client) -> No
     with pytest.raises(Rewound) as rewound:
         next(client.events.feed("1-0000000000000000"))
     assert rewound.value.resume_from == "0"
+
+    skipped: list[str] = []
+    assert not list(client.events.feed(subject="nobody", follow=False, on_skip=skipped.append))
+    assert not list(client.events.feed(skipped[-1], subject=subject, follow=False))
+    assert not list(client.events.feed("now", subject=subject, follow=False))

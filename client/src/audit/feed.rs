@@ -6,17 +6,19 @@
 
 mod cursor;
 mod order;
+mod ready;
 
-use crate::connection::client::{Client, Route};
+use crate::connection::client::{Client, Patience, Route};
 use crate::connection::error::{Error, problem};
 use crate::connection::http::Call;
 use crate::connection::one_cloud::OneCloud;
 use crate::lock;
-pub use cursor::FeedCursor;
+use crate::register::objects::waiting;
+pub use cursor::{FeedCursor, Start};
 use order::{Item, Planned, What};
+use ready::Ready;
 use reqwest::Method;
 use serde::Serialize;
-use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::time::Duration;
 use tercet_api::audit_log::{Cursor, RESUME_FROM};
@@ -28,8 +30,10 @@ use tercet_core::ids::{CloudId, Hash, TenantId};
 use tercet_core::rejection::Code;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// The pause before the clouds are asked for news again.
+/// The pause before the clouds are asked again for a page that did not advance.
 const POLL: Duration = Duration::from_millis(250);
+/// How long one request waits for news.
+const MAX_WAIT: Duration = Duration::from_secs(50);
 /// How long two clouds may take to agree on a page before the third is asked as well.
 const THIRD_CLOUD_DELAY: Duration = Duration::from_secs(1);
 /// How long one call goes on reading the index without an event to return, unless it is to wait longer.
@@ -103,12 +107,14 @@ pub struct Feed {
 #[derive(Debug, Default)]
 struct Index {
     /// The events of whole cuts, in the feed's order, and the end of those cuts.
-    ready: VecDeque<Planned>,
+    ready: Ready,
     ready_to: Cursor,
     /// The events of a cut whose end has not been read yet, and the place up to which it has.
     partial: Vec<Item>,
     read_to: Cursor,
     has_more: bool,
+    /// The events of whole cuts that the filter has left out since the last page was returned.
+    skipped: usize,
     blocked_since: Option<Instant>,
 }
 
@@ -119,6 +125,17 @@ impl Index {
 }
 
 impl Client {
+    /// The cursor at which a reader starts. [`Start::Now`] is the end of the audit log, as two clouds have it.
+    pub async fn feed_cursor(&self, tenant: &TenantId, filter: &Filter, start: Start) -> Result<FeedCursor, Error> {
+        if let Start::At(cursor) = start {
+            return Ok(cursor);
+        }
+
+        let call = &index_call(tenant, filter).query("end", true);
+        let read = |cloud: OneCloud| async move { Ok(cloud.json::<IndexPage>(call).await?.map(|page| page.cursor)) };
+        Ok(self.quorum("the end of the feed", read).await?.into_inner().into())
+    }
+
     /// A reader of the tenant's feed, from a cursor on. The default cursor is the beginning.
     pub fn feed(&self, tenant: &TenantId, filter: Filter, cursor: FeedCursor) -> Feed {
         let last = self.clouds().iter().rev().find(|cloud| cloud.name != *self.preferred());
@@ -134,6 +151,10 @@ impl Client {
     }
 }
 
+fn index_call(tenant: &TenantId, filter: &Filter) -> Call {
+    Call::get(&["v1", "tenants", tenant.as_str(), "audit", "index"]).query("settled", filter.settled)
+}
+
 /// The cursor at which to go on, if the error says that a feed has gone back. Some events then come a second time.
 pub fn resume_from(error: &Error) -> Option<FeedCursor> {
     match error {
@@ -143,7 +164,7 @@ pub fn resume_from(error: &Error) -> Option<FeedCursor> {
 }
 
 impl Feed {
-    /// Returns at most `limit` further events, and waits up to `wait` if there are none. After an error the reader is where it was,
+    /// Returns at most `limit` further events, and waits up to `wait` if there are none, or until the filter has left out many. After an error the reader is where it was,
     /// so a retryable one loses nothing. For `stale_token`, see [`resume_from`].
     pub async fn next(&mut self, limit: usize, wait: Duration) -> Result<FeedPage, Error> {
         let begun = Instant::now();
@@ -169,15 +190,25 @@ impl Feed {
         (&self.tenant, &self.filter)
     }
 
-    /// The number of index entries in memory.
-    pub fn held(&self) -> usize {
-        self.index.ready.capacity() + self.index.partial.capacity()
+    /// Saves memory if another reader is in the same cut.
+    #[doc(hidden)]
+    pub fn share_index(&mut self, other: &Self) {
+        self.index.ready.share(&other.index.ready);
+    }
+
+    /// The number of index entries that these readers hold in memory together.
+    #[doc(hidden)]
+    pub fn held_by<'a>(feeds: impl Iterator<Item = &'a Self> + Clone) -> usize {
+        let partial: usize = feeds.clone().map(|feed| feed.index.partial.capacity()).sum();
+        partial + Ready::held_by(feeds.map(|feed| &feed.index.ready))
     }
 
     /// Reads the index until an event is ready, or the time is over.
     async fn search(&mut self, begun: Instant, wait: Duration) -> Result<(), Error> {
         while self.index.ready.is_empty() {
-            let page = self.agreed_page().await?;
+            let had_more = self.index.has_more;
+            let left = if had_more { Duration::ZERO } else { wait.saturating_sub(begun.elapsed()) };
+            let page = self.agreed_page(left.min(MAX_WAIT)).await?;
             let has_advanced = page.cursor != self.index.read_to;
             self.absorb(page).inspect_err(|_| self.index = Index::at(&self.cursor))?;
 
@@ -193,22 +224,28 @@ impl Feed {
             }
 
             let limit = if index.has_more { wait.max(MAX_SEARCH) } else { wait };
-            if begun.elapsed() >= limit {
+            // An empty page lets the reader store its position, so that it need not skip those events again.
+            if begun.elapsed() >= limit || index.skipped >= MAX_PAGE {
                 break;
             }
-            if index.ready.is_empty() && (is_blocked || !index.has_more) {
+
+            // The first page that ends the log is followed by a request that waits.
+            if is_blocked || !(has_advanced || had_more) {
                 sleep(POLL).await;
             }
         }
         Ok(())
     }
 
-    /// The next page of the index, as two clouds give it.
-    async fn agreed_page(&mut self) -> Result<IndexPage, Error> {
+    /// The next page of the index, as two clouds give it. Each cloud waits so long for news, so one alone can neither end
+    /// the wait nor prolong it.
+    async fn agreed_page(&mut self, wait: Duration) -> Result<IndexPage, Error> {
         let after = self.index.read_to;
-        let call = Call::get(&["v1", "tenants", self.tenant.as_str(), "audit", "index"]).query("after", after);
-        let call = call.query("settled", self.filter.settled);
-        let third_at = Instant::now() + THIRD_CLOUD_DELAY;
+        let call = index_call(&self.tenant, &self.filter).query("after", after);
+        let begun = Instant::now();
+
+        // Any cloud may be the one to propose the next cut, so all must know of a waiting reader.
+        let third_at = if wait.is_zero() { begun + THIRD_CLOUD_DELAY } else { begun };
         let latest = Mutex::new(Vec::new());
 
         // The place to resume from is part of the value, so that one cloud cannot make a reader skip events.
@@ -216,6 +253,8 @@ impl Feed {
             if *cloud.first() == self.third {
                 sleep_until(third_at).await;
             }
+            let left = wait.saturating_sub(begun.elapsed());
+            let call = if left.is_zero() { call.clone() } else { waiting(call.clone(), left) };
             let answer = match cloud.json::<IndexPage>(&call).await {
                 Ok(page) => page.map(Ok),
                 Err(error) => error.recover(|problem| {
@@ -229,7 +268,9 @@ impl Feed {
             Ok(answer)
         };
         let what = format!("the feed from position {}", after.position);
-        let agreed = self.client.quorum(&what, read).await?.into_inner();
+        let patience = self.client.patience();
+        let patience = Patience { total: patience.total.map(|total| total + wait), ..patience };
+        let agreed = self.client.with_patience(patience).quorum(&what, read).await?.into_inner();
 
         // A cloud that is down, slow or lying delays one page, and not each.
         let agrees = |cloud: &CloudId| lock(&latest).iter().any(|(name, said)| name == cloud && *said == agreed);
@@ -253,8 +294,14 @@ impl Feed {
         for end in &page.cuts {
             index.partial.extend(std::iter::from_fn(|| items.next_if(|item| item.position < end.cursor.position)));
             let from = if self.cursor.start == index.ready_to { self.cursor } else { index.ready_to.into() };
-            let planned = order::plan(&std::mem::take(&mut index.partial), from, end);
-            index.ready.extend(planned.map_err(|back| gone_back(back.resume, back.why))?);
+            let items = std::mem::take(&mut index.partial);
+            let plan = |from| order::plan(&items, from, end).map_err(|back| gone_back(back.resume, back.why));
+
+            // The whole cut is kept, so that readers at different places in it hold the same list.
+            let whole = plan(index.ready_to.into())?;
+            let left = if from.inside.is_some() { plan(from)?.len() } else { whole.len() };
+            index.skipped += items.len() - whole.len();
+            index.ready.push(whole, left);
             index.ready_to = end.cursor;
         }
         index.partial.extend(items);
@@ -282,24 +329,24 @@ impl Feed {
         let mut contents = self.contents(&wanted).await?.into_iter();
 
         let index = &mut self.index;
-        let events = index.ready.drain(..count).map(|Planned { position, what, provisional, cursor }| {
-            let (content, content_hash, erased) = match what {
-                What::Live { hash, .. } => (contents.next(), Some(hash), None),
-                What::Erased(order) => (None, None, Some(order)),
-            };
-            FeedEvent { position, content, content_hash, erased, provisional, cursor }
-        });
+        let events = std::iter::from_fn(|| index.ready.pop()).take(count).map(
+            |Planned { position, what, provisional, cursor }| {
+                let (content, content_hash, erased) = match what {
+                    What::Live { hash, .. } => (contents.next(), Some(hash), None),
+                    What::Erased(order) => (None, None, Some(order)),
+                };
+                FeedEvent { position, content, content_hash, erased, provisional, cursor }
+            },
+        );
         let events = Vec::from_iter(events);
 
         if let Some(last) = events.last() {
             self.cursor = last.cursor;
         }
-        if index.ready.is_empty() {
-            index.ready = VecDeque::new();
-            if index.ready_to != self.cursor.start {
-                self.cursor = index.ready_to.into();
-            }
+        if index.ready.is_empty() && index.ready_to != self.cursor.start {
+            self.cursor = index.ready_to.into();
         }
+        index.skipped = 0;
         Ok(FeedPage { events, cursor: self.cursor, has_more: index.has_more || !index.ready.is_empty() })
     }
 

@@ -1,4 +1,4 @@
-//! The audit workload. It starts auditing in mid-run and requests cuts and snapshots, while a consumer at each cloud follows the audit
+//! The audit workload. It requests cuts and snapshots, while a consumer at each cloud follows the audit
 //! log of the event workload's tenant.
 
 mod check;

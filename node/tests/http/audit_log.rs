@@ -3,6 +3,7 @@
 use super::fixture::{Answer, CLOUDS, Clouds, request};
 use super::rights::{make, name_administrator, put};
 use axum::body::Body;
+use futures::future::join_all;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tercet_core::audit::{self, Page};
@@ -11,12 +12,13 @@ use tercet_core::register::change::secret_content;
 use tercet_core::time::DAY_MS;
 use tercet_core::wire::sha256;
 use tercetd_federation::domains::audit::FetchPage;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 const LOG: &str = "/v1/tenants/shop/audit/log";
+const INDEX: &str = "/v1/tenants/shop/audit/index";
 const CUTS: &str = "/v1/audit/cuts";
 
-/// The tenants shop and bank, a viewer and an operator of shop, and an event from before auditing.
+/// The tenants shop and bank, a viewer and an operator of shop, and an event that no cut lists yet.
 async fn declared(nodes_per_cloud: usize) -> Clouds {
     let clouds = Clouds::three(nodes_per_cloud).await;
     name_administrator(&clouds).await;
@@ -105,9 +107,6 @@ async fn a_consumer_resumes_at_any_node_of_any_cloud() {
 #[tokio::test(start_paused = true)]
 async fn each_account_sees_its_tenants_part_and_nobody_a_secret() {
     let clouds = declared(1).await;
-    for (method, path) in [("GET", LOG), ("POST", CUTS)] {
-        assert!(call_as(&clouds, "operator", method, path).await.expect(404).text().contains("tercet audit snapshot"));
-    }
     submit(&clouds, "aws-1", "bank", "loan").await;
     start(&clouds).await;
     assert_eq!(ids(&call_as(&clouds, "viewer", "GET", LOG).await.expect(200)), ["old"]);
@@ -122,6 +121,16 @@ async fn each_account_sees_its_tenants_part_and_nobody_a_secret() {
     for query in ["limit=0", "limit=1001", "from=-1", "after=1"] {
         clouds.get("gcp-1", &format!("{LOG}?{query}")).await.expect(400);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_log_and_its_first_snapshot_need_no_set_up() {
+    let clouds = declared(1).await;
+    assert!(ids(&call_as(&clouds, "viewer", "GET", LOG).await.expect(200)).is_empty());
+
+    sleep(Duration::from_secs(70)).await;
+    assert_eq!(ids(&call_as(&clouds, "viewer", "GET", LOG).await), ["old"]);
+    assert_eq!(clouds.get("aws-1", "/v1/audit/snapshots").await.json()["latest"], 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -141,6 +150,88 @@ async fn cuts_come_each_minute_with_events_and_each_day_without() {
     clouds.nodes.values().for_each(|node| node.wall.set_off(DAY_MS as i64));
     sleep(Duration::from_secs(90)).await;
     assert_eq!(cuts(&clouds, "aws-1"), started + 4);
+}
+
+/// The cursor at the end of the log.
+async fn end(clouds: &Clouds, node: &str) -> String {
+    let page = clouds.get(node, &format!("{INDEX}?end=true")).await.expect(200).json();
+    assert_eq!((&page["entries"], &page["hasMore"]), (&json!([]), &json!(false)));
+    page["cursor"].as_str().unwrap().to_owned()
+}
+
+/// Submits an event while a reader waits at these nodes. Returns how long after FINAL each of them has it.
+async fn lag(clouds: &Clouds, nodes: &[&str], id: &str) -> Duration {
+    let path = format!("{INDEX}?after={}&timeoutMs=60000", end(clouds, "gcp-1").await);
+    let submitting = async {
+        sleep(Duration::from_secs(3)).await;
+        submit(clouds, "gcp-1", "shop", id).await;
+        Instant::now()
+    };
+
+    let (pages, final_at) = tokio::join!(join_all(nodes.iter().map(|node| clouds.get(node, &path))), submitting);
+    for page in pages {
+        assert_eq!(page.expect(200).json()["entries"].as_array().unwrap().len(), 1);
+    }
+    final_at.elapsed()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_reader_gets_an_event_within_a_second_also_without_a_cloud() {
+    let clouds = declared(1).await;
+    start(&clouds).await;
+    sleep(Duration::from_secs(5)).await;
+    assert!(lag(&clouds, &["aws-1", "azure-1", "gcp-1"], "a").await < Duration::from_millis(100));
+
+    // The cloud whose turn is first knows of no reader.
+    assert!(lag(&clouds, &["azure-1", "gcp-1"], "b").await < Duration::from_secs(1));
+
+    isolate(&clouds, "aws");
+    sleep(Duration::from_secs(5)).await;
+    assert!(lag(&clouds, &["azure-1", "gcp-1"], "c").await < Duration::from_millis(100));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_viewer_who_waits_causes_no_cut_without_events_and_at_most_two_a_second() {
+    let clouds = declared(1).await;
+    start(&clouds).await;
+    sleep(Duration::from_secs(5)).await;
+    let before = cuts(&clouds, "gcp-1");
+    let wait = async || {
+        let path = format!("{INDEX}?after={}&timeoutMs=30000", end(&clouds, "gcp-1").await);
+        tokio::join!(call_as(&clouds, "viewer", "GET", &path), clouds.get("aws-1", &path)).0.expect(200);
+    };
+
+    let begun = Instant::now();
+    wait().await;
+    assert_eq!((begun.elapsed().as_secs(), cuts(&clouds, "gcp-1")), (30, before));
+    call_as(&clouds, "viewer", "GET", "/v1/tenants/bank/audit/index?timeoutMs=30000").await.expect(403);
+
+    let submitting = async {
+        for number in 0..200 {
+            submit(&clouds, "azure-1", "shop", &number.to_string()).await;
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let begun = Instant::now();
+    tokio::select! {
+        () = submitting => {}
+        () = async { loop { wait().await } } => {}
+    }
+    let (made, seconds) = (cuts(&clouds, "gcp-1") - before, begun.elapsed().as_secs());
+    assert!((seconds..=2 * seconds + 2).contains(&made), "{made} cuts in {seconds} s");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_sends_a_waiting_reader_to_its_leader() {
+    let clouds = declared(3).await;
+    start(&clouds).await;
+    sleep(Duration::from_secs(5)).await;
+    let leader = clouds.leader("gcp").await;
+    let follower = ["gcp-1", "gcp-2"].into_iter().find(|node| *node != leader).unwrap();
+
+    clouds.get(follower, &format!("{INDEX}?timeoutMs=1000")).await.expect(200);
+    let path = format!("{INDEX}?after={}&timeoutMs=1000", end(&clouds, follower).await);
+    assert_eq!(clouds.get(follower, &path).await.json()["code"], "not_leader");
 }
 
 #[tokio::test(start_paused = true)]

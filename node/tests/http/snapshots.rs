@@ -28,7 +28,7 @@ fn set_clocks(clouds: &Clouds, ahead_ms: u64) {
 async fn there_is_one_snapshot_a_day_and_one_for_a_request_also_while_a_cloud_is_away() {
     let clouds = Clouds::administered().await;
     assert_eq!(chain(&clouds, "aws-1").await, []);
-    assert_eq!(clouds.get("aws-1", LIST).await.json()["auditing"], false);
+    assert_eq!(clouds.get("aws-1", LIST).await.json()["latest"], 0);
     clouds.declare("snapshot-request", "cluster", json!({ "serial": 1 })).await;
     assert_eq!(chain(&clouds, "aws-1").await.len(), 1);
     clouds.post("aws-1", "/v1/audit/cuts", &json!({})).await.expect(200);
@@ -56,7 +56,7 @@ async fn there_is_one_snapshot_a_day_and_one_for_a_request_also_while_a_cloud_is
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_declared_schedule_starts_auditing_and_sets_the_interval() {
+async fn a_declared_schedule_sets_the_interval() {
     let clouds = Clouds::administered().await;
     clouds.declare("audit", "cluster", json!({ "snapshotEveryMs": HOUR_MS })).await;
     assert_eq!(chain(&clouds, "azure-1").await.len(), 1);

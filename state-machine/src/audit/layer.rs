@@ -1,9 +1,9 @@
-//! The audit log as a layer of the state machine: its command, its facts, and its reaction to object changes that start
-//! auditing or require a new cut.
+//! The audit log as a layer of the state machine: its command, its facts, and its reaction to object changes that
+//! require a new cut.
 
 use super::append::{Page, append, truncate};
 use super::cut::CUT;
-use super::read::{cut_of_change, is_on, last_cut};
+use super::read::{cut_of_change, last_cut};
 use super::tables::{Listed, PROGRESS, Progress};
 use crate::base::declared::ObjectId;
 use crate::base::ids::TenantId;
@@ -14,9 +14,9 @@ use crate::finality::ledger::{Ledger, Tx};
 use crate::register::{self, Stateful};
 use serde::{Deserialize, Serialize};
 
-/// The audit log is switched on when the first object of one of these kinds is declared.
-const STARTING: [&str; 4] = ["audit", "snapshot-request", "meter", "retention"];
-/// Object kinds whose changes affect usage metering only from the next cut on. Once the audit log is switched on, a
+/// A change to an object of one of these kinds requests a cut.
+const REQUESTING: [&str; 4] = ["audit", "snapshot-request", "meter", "retention"];
+/// Object kinds whose changes affect usage metering only from the next cut on. After the first cut or request, a
 /// change to one of them requests a new cut, so that the change takes effect.
 const BILLING: [&str; 5] = ["billing", "cancellation", "customer", "invoice-release", "price"];
 
@@ -71,7 +71,7 @@ impl Stateful for AuditLog {
         {
             facts.tell(Fact::AuditLogTruncated { cut, size });
         }
-        if (STARTING.contains(&kind) || (BILLING.contains(&kind) && is_on(tx.records)?))
+        if (REQUESTING.contains(&kind) || (BILLING.contains(&kind) && PROGRESS.get(tx.records, &[])?.is_some()))
             && let Some(object) = register::object(tx.records, id)?
         {
             let mut progress = Progress::read(tx.records)?;

@@ -29,7 +29,7 @@ pub use layer::{AuditLog, Command, Fact, Urgency, urgency};
 #[doc(hidden)]
 pub use read::{
     Found, body_if, body_of, consistency_proof, content_hash, cut, cut_at, cut_of_change, cut_proof, cuts_root,
-    entries, first_cut_where, inclusion_proof, is_on, key_of, last_cut, latest_cut, listed, position, root,
+    entries, first_cut_where, inclusion_proof, key_of, last_cut, latest_cut, listed, position, root,
 };
 pub use tables::Entry;
 #[doc(hidden)]

@@ -2,18 +2,13 @@
 //! cloud. Positions start at 0.
 
 use super::cut::{self, Cut};
-use super::tables::{CUT_HASHES, CUTS, ENTRIES, Entry, Listed, POSITIONS, PROGRESS, Progress, StoredCut, parse};
+use super::tables::{CUT_HASHES, CUTS, ENTRIES, Entry, Listed, POSITIONS, Progress, StoredCut, parse};
 use crate::base::ids::{EventKey, Hash, Tag, TenantId};
 use crate::base::records::{Fatal, Records};
 use crate::base::transparency as merkle;
 use crate::finality::events::Body;
 use crate::finality::ledger::Ledger;
 use crate::register::{self, change};
-
-/// Whether the audit log has been switched on. It is never switched off again.
-pub fn is_on(records: &dyn Records) -> Result<bool, Fatal> {
-    Ok(PROGRESS.get(records, &[])?.is_some())
-}
 
 pub fn listed(records: &dyn Records) -> Result<Listed, Fatal> {
     Ok(Progress::read(records)?.listed)

@@ -1,6 +1,7 @@
 //! Snapshots: immutable objects that record the Merkle roots of the audit log, its cuts, usage and the invoice ledger.
 //! Each includes the previous snapshot's digest (PROTOCOL.md section 21).
 
+use super::StoredCut;
 use super::{Cut, SINCE, cut};
 use crate::base::declared::{
     Declared, Edit, Needs, ObjectId, Objects, Others, Writers, has_any_field, other_spec, singleton,
@@ -30,7 +31,7 @@ pub const SINGLETON: &str = "cluster";
 const MIN_INTERVAL_MS: u64 = 600_000;
 /// The shortest interval of cuts.
 const MIN_CUT_INTERVAL_MS: u64 = 5_000;
-/// The interval of cuts, unless the `audit` object shortens it.
+/// The interval of cuts, unless a reader waits or the `audit` object declares one.
 #[doc(hidden)]
 pub const CUT_INTERVAL_MS: u64 = 60_000;
 /// The value of `previous` in the first snapshot, which has no predecessor.
@@ -256,18 +257,18 @@ pub(super) fn interval_ms(schedule: Option<&Object>) -> u64 {
     spec.map_or(DAY_MS, |spec| spec.snapshot_every_ms)
 }
 
-/// The interval of cuts that is in force.
+/// The interval of cuts, if an administrator has declared one.
 #[doc(hidden)]
-pub fn cut_interval_ms(records: &dyn Records) -> Result<u64, Fatal> {
+pub fn declared_cut_interval_ms(records: &dyn Records) -> Result<Option<u64>, Fatal> {
     let schedule = register::spec::<AuditSpec>(records, &ObjectId::new(AUDIT, SINGLETON))?;
-    Ok(schedule.and_then(|spec| spec.cut_every_ms).unwrap_or(CUT_INTERVAL_MS))
+    Ok(schedule.and_then(|spec| spec.cut_every_ms))
 }
 
 /// Whether the next snapshot needs a new cut: a new interval has begun since the last cut, or the schedule or the
-/// snapshot request has changed. `last_cut` is that cut's register height and time.
+/// snapshot request has changed. Every interval divides a day, so each day has a cut.
 #[doc(hidden)]
-pub fn wants_cut(records: &dyn Records, last_cut: Option<(u64, WallMillis)>, now: WallMillis) -> Result<bool, Fatal> {
-    let Some((height, time)) = last_cut else { return Ok(true) };
+pub fn wants_cut(records: &dyn Records, last_cut: &StoredCut, now: WallMillis) -> Result<bool, Fatal> {
+    let StoredCut { height, time, .. } = *last_cut;
     let schedule = register::object(records, &ObjectId::new(AUDIT, SINGLETON))?;
     let request = register::object(records, &ObjectId::new(SNAPSHOT_REQUEST, SINGLETON))?;
     let interval = interval_ms(schedule.as_ref());

@@ -48,7 +48,6 @@ pub fn measure(cli: &Cli, report: &mut Report) -> Result<()> {
 
 fn live_and_erased(send: impl FnOnce(&Cluster) -> Result<u64>) -> Result<[u64; 2]> {
     let cluster = started("Tercet", Cluster::small)?;
-    // A retention starts auditing.
     retain(&cluster, Duration::from_secs(YEAR_S))?;
     let events = send(&cluster)?;
     cluster.cli().run(&["audit", "snapshot", "--timeout", "10m"]).ok();

@@ -66,7 +66,6 @@ fn snapshots_chain_and_prove_events_to_an_outsider() {
     fs::write(scratch(&cluster, "secret"), SECRET).unwrap();
     cli.run(&["tenant", "create", "shop"]).ok();
     cli.run(&["secret", "set", "shop/db", "--file", &scratch(&cluster, "secret")]).ok();
-    assert_refused(&cli, &export("order-1"), "auditing has not started");
 
     let first = cli.json(&["audit", "snapshot"]);
     cli.run(&export("order-1")).ok();

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import time as clock
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Literal
@@ -101,15 +101,18 @@ class Events:
         subject: str | None = None,
         settled: bool = False,
         follow: bool = True,
+        on_skip: Callable[[str], object] | None = None,
     ) -> Iterator[FeedEvent]:
-        """Yields the confirmed events after a cursor, each once and in the same order at every cloud.
+        """Yields the confirmed events after a cursor or "now", each once and in the same order at every cloud.
 
         With `follow` it waits for new ones, also through outages; otherwise it ends after the newest.
         With `settled` it yields only events that no lying cloud can roll back. It raises `Rewound` after a restore.
+        `on_skip` gets the cursor to store whenever the feed has gone on without an event for this reader.
         """
-        wait = FEED_WAIT if follow else 0
-        search = given(type=type, subject=subject, settled="true" if settled else None, waitMs=millis(wait))
         while True:
+            # A retry after a long wait would mean a later "now", and miss the events between.
+            wait = FEED_WAIT if follow and after != "now" else 0
+            search = given(type=type, subject=subject, settled="true" if settled else None, waitMs=millis(wait))
             try:
                 page = self._transport.call("GET", route(*self._feed, after=after or None, **search), wait=wait)
             except Error as error:
@@ -119,6 +122,9 @@ class Events:
                 clock.sleep(FEED_RETRY)
                 continue
             yield from map(_feed_event, page["events"])
+            reached = page["events"][-1]["cursor"] if page["events"] else after or "0"
+            if on_skip and page["cursor"] != reached:
+                on_skip(page["cursor"])
             if not (follow or page["hasMore"]):
                 return
             after = page["cursor"]

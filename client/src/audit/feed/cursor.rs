@@ -14,6 +14,41 @@ pub struct FeedCursor {
     pub(super) inside: Option<Inside>,
 }
 
+/// Where a reader starts. Its text is a cursor, or `now`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
+pub enum Start {
+    /// After the events that the audit log lists so far.
+    Now,
+    /// At a cursor.
+    At(FeedCursor),
+}
+
+impl Default for Start {
+    fn default() -> Self {
+        Self::At(FeedCursor::default())
+    }
+}
+
+impl std::str::FromStr for Start {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.trim().eq_ignore_ascii_case("now") {
+            true => Ok(Self::Now),
+            false => text.parse().map(Self::At).map_err(|why| format!("{why}, or `now`")),
+        }
+    }
+}
+
+impl TryFrom<String> for Start {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
 /// How far a reader has come in the cut that follows `start`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Inside {

@@ -27,14 +27,14 @@ pub(super) struct Item {
     is_wanted: bool,
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum What {
     Live { hash: Hash, bytes: usize },
     Erased(ErasureOrder),
 }
 
 /// An event that the reader is yet to get.
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Planned {
     pub position: u64,
     pub what: What,

@@ -22,12 +22,7 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
     });
     // Each cloud learns of anchors at its own time.
     let decided = |list: &SnapshotList| {
-        (
-            list.auditing,
-            Vec::from_iter(
-                list.snapshots.iter().map(|it| (it.number, it.digest, it.snapshot.digest(), it.provisional)),
-            ),
-        )
+        Vec::from_iter(list.snapshots.iter().map(|it| (it.number, it.digest, it.snapshot.digest(), it.provisional)))
     };
     let (each, list, shown, anchors) = futures::join!(
         view.get::<SnapshotList>(latest.clone()),
@@ -44,10 +39,7 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
             .lead("Snapshots fix the order of all confirmed events. Anchors prove their age to outsiders.")
     };
     let Some(newest) = list.snapshots.last() else {
-        return Ok(page(match list.auditing {
-            true => none("The clouds are working on the first snapshot."),
-            false => empty("No snapshots yet. The first one starts auditing.", "tercet audit snapshot"),
-        }));
+        return Ok(page(empty("No snapshots yet. The first comes a minute after an event.", "tercet audit snapshot")));
     };
     let anchored = list.snapshots.iter().rev().find(|it| it.anchored_by.is_some());
     let points = Vec::from_iter(list.snapshots.iter().map(|it| (it.snapshot.time.0, it.snapshot.log_size as f64)));

@@ -143,7 +143,6 @@ pub fn controllers(published: Published) -> Factory {
             Box::new(challenges::Challenges),
             Box::new(compliance::Compliance::default()),
             Box::new(queues::homes::QueueHomes::default()),
-            Box::new(audit::cuts::Cuts),
             Box::new(audit::snapshots::Snapshots),
             Box::new(erasure::retention::Retention),
             Box::new(pricing::Pricing::default()),

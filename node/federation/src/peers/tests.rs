@@ -18,6 +18,9 @@ mod zones;
 use super::PeerCloud;
 use sim::{CLOUDS, Sim};
 use std::time::Duration;
+
+/// The audit log has listed the last event by then.
+const UNTIL_LISTED: Duration = Duration::from_secs(70);
 use tercet_core::events::Level;
 use tercet_core::rejection::Rejection;
 use tercetd_host::env::Entropy;
@@ -129,7 +132,7 @@ async fn an_idle_federation_sends_nothing() {
     let sim = Sim::start(3).await;
     sim.submit("gcp", "last-news").await;
     sim.until_level(&CLOUDS, "last-news", Level::Sealed).await;
-    tokio::time::sleep(Duration::from_secs(10)).await;
+    tokio::time::sleep(UNTIL_LISTED).await;
     let before = sim.federation_frames();
     assert!(before > 0);
     tokio::time::sleep(Duration::from_secs(600)).await;
@@ -374,7 +377,7 @@ async fn a_renewed_cloud_is_not_taken_for_one_that_is_behind() {
     sim.submit("gcp", "after").await;
     sim.until_level(&CLOUDS, "after", Level::Sealed).await;
     sim.until_heads_agree().await;
-    tokio::time::sleep(Duration::from_secs(10)).await;
+    tokio::time::sleep(UNTIL_LISTED).await;
     let before = sim.federation_frames();
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(sim.federation_frames(), before, "no stream is opened again, and no detour taken");

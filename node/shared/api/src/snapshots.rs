@@ -34,8 +34,6 @@ pub struct SnapshotView {
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct SnapshotList {
-    /// Whether auditing has started.
-    pub auditing: bool,
     /// The number of the latest snapshot, or 0.
     pub latest: u64,
     /// The highest version of the `snapshot-request` object that the latest snapshot answers, or 0.

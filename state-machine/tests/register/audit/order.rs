@@ -48,7 +48,7 @@ fn assert_same_log(register: &Register, labels: &[&str]) {
 }
 
 #[test]
-fn nothing_is_stored_until_auditing_starts_and_then_stored_events_are_covered() {
+fn nothing_is_stored_until_the_first_request_and_then_stored_events_are_covered() {
     let mut register = three();
     register.clouds.submit("gcp", "shop", "old", "1").unwrap();
     register.put("aws", "ann", "account", "eve", json!({}));
@@ -57,7 +57,7 @@ fn nothing_is_stored_until_auditing_starts_and_then_stored_events_are_covered() 
     let request = register.put("aws", "ann", "snapshot-request", "cluster", json!({"serial": 1}));
     register.settle(&NAMES);
     let urgency = |register: &Register| audit::urgency(at(register, "gcp").0, at(register, "gcp").1).unwrap();
-    assert_eq!((audit::is_on(at(&register, "gcp").1), urgency(&register)), (Ok(true), Urgency::Now));
+    assert_eq!(urgency(&register), Urgency::Now);
     cut_by(&mut register, &NAMES, 2);
     assert_eq!(urgency(&register), Urgency::Soon, "the request itself is not listed yet");
     assert_eq!(cut(&mut register), 2);

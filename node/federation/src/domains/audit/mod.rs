@@ -1,13 +1,13 @@
-//! The leader's work on the audit log: it derives the next cut or verifies another cloud's (`next.rs`), and stores the entries of
-//! agreed cuts (`list.rs`). Deriving can take longer than a controller's round, so `cuts.rs` only votes for the results.
-//! Nothing runs before auditing is on.
+//! The leader's work on the audit log: it derives the next cut or verifies another cloud's (`next.rs`), votes for it
+//! (`vote.rs`), and stores the entries of agreed cuts (`list.rs`). That is no controller, because deriving can take longer
+//! than a controller's round, and a waiting reader cannot wait for one.
 
 pub mod anchors;
 pub mod cursors;
-pub mod cuts;
 mod list;
 mod next;
 pub mod snapshots;
+mod vote;
 
 pub use list::FetchPage;
 
@@ -18,28 +18,41 @@ use tercet_core::alerts::Severity;
 use tercet_core::audit::{self, Cut, Derivation};
 use tercet_core::records::{Fatal, Records};
 use tercetd_host::mutex::lock;
-use tokio::time::{Instant, timeout};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout};
 
-/// How often the leader looks for proposals and for new leaves.
+/// How often the leader looks for new leaves, without and with a waiting reader. Nothing makes it look more often.
 const POLL: Duration = Duration::from_millis(200);
+const POLL_FOR_READER: Duration = Duration::from_millis(5);
+/// How often it looks at the clock while nothing happens.
+const REST: Duration = Duration::from_secs(5);
 /// How long the log may wait for a cut or its entries before that raises an alert.
 const STALLED_AFTER: Duration = Duration::from_secs(120);
 /// How long a request for a cut is pursued.
 pub const REQUEST_LIFE: Duration = Duration::from_secs(30);
 
-/// The state that the leader's audit task shares with the controller and the API.
+/// The state that the leader's audit task shares with the API.
 #[derive(Default)]
 pub struct Cuts {
-    /// Candidates for the next cut that this cloud has derived.
-    derived: Mutex<Vec<Cut>>,
     /// The heads that the latest request wants in a cut, and when it came.
     requested: Mutex<Option<(Cut, Instant)>>,
+    /// The last listed cut and the sealed height. Each waiting reader holds one receiver.
+    progress: watch::Sender<(u64, u64)>,
+    /// Tells the task of a request or a reader.
+    asked: Notify,
 }
 
 impl Cuts {
-    /// The cuts that this cloud votes for.
-    pub fn derived(&self) -> Vec<Cut> {
-        lock(&self.derived).clone()
+    /// Has this cloud ask for a cut whenever there are new events, for as long as the receiver lives. The receiver sees a
+    /// change when the log grows, or more of it is sealed. Only a leader acts on it.
+    pub fn wait_as_reader(&self) -> watch::Receiver<(u64, u64)> {
+        let reader = self.progress.subscribe();
+        self.asked.notify_one();
+        reader
+    }
+
+    pub fn readers(&self) -> usize {
+        self.progress.receiver_count()
     }
 }
 
@@ -47,6 +60,7 @@ impl Cuts {
 pub fn request_cut(shared: &Shared) -> Result<Cut, Fatal> {
     let heads = shared.replica.read(|view| audit::draft(view.state, view.records, &last(view.records)?, u64::MAX))?;
     *lock(&shared.domains().cuts.requested) = Some((heads.clone(), Instant::now()));
+    shared.domains().cuts.asked.notify_one();
     Ok(heads)
 }
 
@@ -63,6 +77,9 @@ fn last(records: &dyn Records) -> Result<Cut, Fatal> {
 /// The outcome of one round of the leader's audit task.
 enum Round {
     Listed,
+    /// Every event is listed, and no proposal is open.
+    Resting,
+    /// No cut is due yet.
     Idle,
     /// The audit log cannot advance, for the given reason.
     Waiting(String),
@@ -76,27 +93,30 @@ pub(crate) async fn lead(shared: Arc<Shared>) {
 }
 
 async fn run(shared: &Shared) -> Result<(), Fatal> {
-    lock(&shared.domains().cuts.derived).clear();
-    let mut agreed = shared.replica.agreed();
-    while !shared.replica.read(|view| audit::is_on(view.records))? {
-        if agreed.changed().await.is_err() {
-            return Ok(());
-        }
-    }
+    shared.replica.until_started().await;
+
     let alerts = shared.replica.local_alerts().while_leading().after(STALLED_AFTER);
-    let (mut next, mut lister) = (next::NextCut::default(), list::Lister::default());
+    let (mut next, mut lister) = (next::NextCut::new(), list::Lister::default());
     let mut disagrees_since = None;
+    let cuts = &shared.domains().cuts;
+    let (mut applied, mut steps) = (shared.replica.applied(), shared.replica.register_steps());
     loop {
         shared.replica.until_replayed().await;
-        agreed.mark_unchanged();
+        applied.mark_unchanged();
+        steps.mark_unchanged();
+
+        let progress =
+            shared.replica.read(|view| Ok((audit::listed(view.records)?.cut, view.state.register().sealed())))?;
+        cuts.progress.send_if_modified(|known| std::mem::replace(known, progress) != progress);
+
         let round = match shared.replica.read(|view| audit::unlisted(view.records))? {
             Some(unlisted) => {
                 let derived = next.take(&unlisted.cut);
-                lock(&shared.domains().cuts.derived).clear();
                 lister.list(shared, unlisted, derived).await?
             }
             None => next.round(shared).await?,
         };
+
         disagrees_since = matches!(round, Round::Disagreeing(_)).then(|| disagrees_since.unwrap_or_else(Instant::now));
         match &round {
             Round::Disagreeing(why) if disagrees_since.is_some_and(|since| since.elapsed() >= STALLED_AFTER) => {
@@ -105,11 +125,28 @@ async fn run(shared: &Shared) -> Result<(), Fatal> {
                 alerts.raise("audit", "stalled", Severity::Critical, message);
             }
             Round::Waiting(why) | Round::Disagreeing(why) => alerts.raise("audit", "stalled", Severity::High, why),
-            Round::Listed | Round::Idle => alerts.clear("audit", "stalled"),
+            Round::Listed | Round::Resting | Round::Idle => alerts.clear("audit", "stalled"),
         }
-        if !matches!(round, Round::Listed) && matches!(timeout(POLL, agreed.changed()).await, Ok(Err(_))) {
-            return Ok(());
+        if matches!(round, Round::Listed) {
+            continue;
         }
+
+        // Another cloud's proposal, and its execution, each come with a step of the register.
+        let earliest = sleep(POLL_FOR_READER);
+        let poll = sleep(if cuts.readers() > 0 { POLL_FOR_READER } else { POLL });
+        let has_leaves = async {
+            if matches!(round, Round::Resting) {
+                let _ = timeout(REST, applied.changed()).await;
+            }
+            poll.await;
+        };
+        tokio::select! {
+            biased;
+            Ok(()) = steps.changed() => {}
+            () = cuts.asked.notified() => {}
+            () = has_leaves => {}
+        }
+        earliest.await;
     }
 }
 

@@ -1,6 +1,6 @@
 //! Decides when the next cut is due and derives it, or verifies the one that another cloud proposes.
 
-use super::{REQUEST_LIFE, Round, contains, derive, last, on};
+use super::{REQUEST_LIFE, Round, contains, derive, last, on, vote};
 use crate::peers::Shared;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -9,7 +9,6 @@ use tercet_core::billing::{self, Month};
 use tercet_core::ids::Hash;
 use tercet_core::records::Fatal;
 use tercet_core::register::motion;
-use tercet_core::time::DAY_MS;
 use tercetd_host::mutex::lock;
 use tokio::time::Instant;
 
@@ -20,22 +19,28 @@ const MAX_LAG: Duration = Duration::from_secs(60);
 const BUSY_LEAVES: u64 = MAX_ADVANCE / 4;
 /// The least time between cuts that clients request.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
+/// The least time between cuts for a waiting reader, and between votes for other clouds' cuts. All are kept for ever.
+const MIN_INTERVAL: Duration = Duration::from_millis(500);
 /// The least time between scheduled cuts. A cloud whose clock is ahead wants one until the links' time has caught up.
 const SCHEDULE_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a cloud delays proposing a due cut, for each connected cloud that precedes it in the genesis.
 const TURN: Duration = Duration::from_secs(2);
+const TURN_FOR_READER: Duration = Duration::from_millis(500);
 /// How long this cloud votes for a candidate cut. For its own candidates, the time doubles after each failure.
 const CANDIDATE_LIFE: Duration = Duration::from_secs(10);
 const MAX_CANDIDATE_LIFE: Duration = Duration::from_secs(160);
 /// The interval at which this cloud records the log heads that it holds.
 const VIEW_INTERVAL: Duration = Duration::from_secs(1);
 
-#[derive(Default)]
 pub(super) struct NextCut {
+    /// When this node began to lead.
+    begun: Instant,
     /// The heads that this cloud held during the last minute, and the last ones before it.
     views: VecDeque<(Instant, Cut)>,
     /// When this leader last saw a cut come into force.
     last_cut_at: Option<Instant>,
+    /// When it last voted for another cloud's cut.
+    followed_at: Option<Instant>,
     attempt: Attempt,
 }
 
@@ -58,6 +63,7 @@ struct Attempt {
 struct Candidate {
     derivation: Derivation,
     until: Instant,
+    has_vote: bool,
 }
 
 /// Why a cut is due.
@@ -70,6 +76,11 @@ enum Due {
 }
 
 impl NextCut {
+    pub fn new() -> Self {
+        let (views, last_cut_at, followed_at, attempt) = Default::default();
+        Self { begun: Instant::now(), views, last_cut_at, followed_at, attempt }
+    }
+
     /// Ends the attempt, because `cut` has come into force. Returns its entries if they were derived already.
     pub fn take(&mut self, cut: &Cut) -> Option<Derivation> {
         self.last_cut_at = Some(Instant::now());
@@ -88,7 +99,6 @@ impl NextCut {
         }
         self.remember(&view);
         if let Some(month) = closed_early(shared)? {
-            lock(&shared.domains().cuts.derived).clear();
             return Ok(Round::Waiting(format!(
                 "the audit log waits until {month} is due: the register's time is ahead, so a cut would close that month early; see \
                  the alert register.time-ahead"
@@ -98,25 +108,33 @@ impl NextCut {
         attempt.failures += u32::from(attempt.own.take_if(|own| own.until <= now).is_some());
         attempt.adopted.take_if(|adopted| adopted.until <= now);
         attempt.due_since = due.map(|_| attempt.due_since.unwrap_or(now));
+
+        // Each vote for another cloud's cut may be kept for ever, so no cloud gets them in quick succession.
+        let may_follow = self.followed_at.is_none_or(|at| at.elapsed() >= MIN_INTERVAL);
         let connected = shared.connected_clouds();
         if may_vote && !connected.is_empty() {
-            self.adopt(shared).await?;
+            if may_follow {
+                self.adopt(shared).await?;
+            }
+
             let earlier = shared.directory.genesis.clouds().take_while(|cloud| **cloud != shared.me);
-            let turn = TURN * earlier.filter(|cloud| connected.contains(cloud)).count() as u32;
+            let turns = earlier.filter(|cloud| connected.contains(cloud)).count() as u32;
             let wait = match (&self.attempt.adopted, due) {
                 (Some(_), _) => CANDIDATE_LIFE,
                 (None, Some(Due::Requested)) => Duration::ZERO,
-                (None, _) => turn,
+                (None, _) if shared.domains().cuts.readers() > 0 => TURN_FOR_READER * turns,
+                (None, _) => TURN * turns,
             };
             if self.attempt.own.is_none() && self.attempt.due_since.is_some_and(|since| since.elapsed() >= wait) {
-                self.attempt.propose(shared, view, due == Some(Due::IfNews)).await?;
+                self.attempt.propose(shared, view.clone(), due == Some(Due::IfNews)).await?;
             }
+            self.vote(shared, may_follow).await?;
         }
-        let Attempt { before, own, adopted, due_since, objection, .. } = &self.attempt;
-        let derived = [adopted, own].into_iter().flatten().map(|it| it.derivation.cut().clone());
-        *lock(&shared.domains().cuts.derived) = derived.collect();
+
+        let Attempt { before, own, adopted, due_since, quiet, objection, .. } = &self.attempt;
+        let is_resting = may_follow && own.is_none() && adopted.is_none() && quiet.as_ref() == Some(&view);
         let why = match objection {
-            _ if due_since.is_none() => return Ok(Round::Idle),
+            _ if due_since.is_none() => return Ok(if is_resting { Round::Resting } else { Round::Idle }),
             _ if !may_vote => "this cloud may not vote".into(),
             _ if connected.is_empty() => "no other cloud is connected".into(),
             Some(why) => format!("another cloud's proposal was refused, because {why}"),
@@ -124,6 +142,21 @@ impl NextCut {
         };
         let why = format!("the audit log waits for cut {}: {why}; see `tercet status`", before.number + 1);
         Ok(if may_vote && shared.has_partner() { Round::Disagreeing(why) } else { Round::Waiting(why) })
+    }
+
+    /// Votes once for each candidate, and again if another cloud proposes the same cut.
+    async fn vote(&mut self, shared: &Shared, may_follow: bool) -> Result<(), Fatal> {
+        for candidate in [&mut self.attempt.adopted, &mut self.attempt.own].into_iter().flatten() {
+            let cut = candidate.derivation.cut();
+            let follows = may_follow && vote::is_awaited(shared, cut)?;
+            if follows {
+                self.followed_at = Some(Instant::now());
+            }
+            if follows || !candidate.has_vote {
+                candidate.has_vote = vote::cast(shared, cut).await?;
+            }
+        }
+        Ok(())
     }
 
     fn remember(&mut self, view: &Cut) {
@@ -138,13 +171,24 @@ impl NextCut {
     fn due(&self, shared: &Shared, held: &Cut) -> Result<Option<Due>, Fatal> {
         let now = shared.env.wall.now();
         let (urgency, is_scheduled) = shared.replica.read(|view| {
-            let last = audit::last_cut(view.records)?.map(|it| (it.height, it.time));
-            let is_new_day = last.is_none_or(|(_, time)| time.0 / DAY_MS < now.0 / DAY_MS);
-            Ok((audit::urgency(view.state, view.records)?, is_new_day || snapshot::wants_cut(view.records, last, now)?))
+            // The schedule begins with the first cut, which waits for an event or a request.
+            let is_scheduled = match audit::last_cut(view.records)? {
+                Some(last) => snapshot::wants_cut(view.records, &last, now)?,
+                None => false,
+            };
+            Ok((audit::urgency(view.state, view.records)?, is_scheduled))
         })?;
-        let interval = Duration::from_millis(shared.replica.read(|view| snapshot::cut_interval_ms(view.records))?);
+        let interval = match shared.replica.read(|view| snapshot::declared_cut_interval_ms(view.records))? {
+            Some(declared) => Duration::from_millis(declared),
+            None if shared.domains().cuts.readers() > 0 => MIN_INTERVAL,
+            None => Duration::from_millis(snapshot::CUT_INTERVAL_MS),
+        };
         let before = &self.attempt.before;
         let has_passed = |interval| self.last_cut_at.is_none_or(|at| at.elapsed() >= interval);
+
+        // A new leader does not know when the last cut was made, and takes it for overdue, unless there is none.
+        let is_time = has_passed(interval) && (before.number > 0 || self.begun.elapsed() >= interval);
+
         let requested = lock(&shared.domains().cuts.requested).clone();
         let is_requested =
             requested.is_some_and(|(heads, at)| at.elapsed() < REQUEST_LIFE && !contains(shared, before, &heads));
@@ -153,7 +197,7 @@ impl NextCut {
             Some(Due::Requested)
         } else if urgency == Urgency::Now || has_backlog || (is_scheduled && has_passed(SCHEDULE_INTERVAL)) {
             Some(Due::Always)
-        } else if (urgency == Urgency::Soon || has_passed(interval)) && self.attempt.quiet.as_ref() != Some(held) {
+        } else if (urgency == Urgency::Soon || is_time) && self.attempt.quiet.as_ref() != Some(held) {
             Some(Due::IfNews)
         } else {
             None
@@ -168,7 +212,7 @@ impl NextCut {
         let before = self.attempt.before.clone();
         cuts.retain(|cut| cut.previous == before.hash());
         self.attempt.wrong.retain(|wrong| cuts.iter().any(|cut| cut.hash() == *wrong));
-        // The controller has yet to vote for the adopted one.
+        // This cloud has yet to vote for the adopted one.
         if self.attempt.adopted.as_ref().is_some_and(|adopted| cuts.contains(adopted.derivation.cut())) {
             return Ok(());
         }
@@ -184,7 +228,9 @@ impl NextCut {
             }
             match derive(shared, &before, &cut).await? {
                 Some(derivation) if derivation.confirms(&cut) => {
-                    self.attempt.adopted = Some(Candidate { derivation, until: Instant::now() + CANDIDATE_LIFE });
+                    let until = Instant::now() + CANDIDATE_LIFE;
+                    self.attempt.adopted = Some(Candidate { derivation, until, has_vote: false });
+                    self.followed_at = Some(Instant::now());
                     break;
                 }
                 Some(_) => {
@@ -231,7 +277,7 @@ impl Attempt {
             return Ok(());
         }
         let life = MAX_CANDIDATE_LIFE.min(CANDIDATE_LIFE.saturating_mul(2_u32.saturating_pow(self.failures)));
-        self.own = Some(Candidate { derivation, until: Instant::now() + life });
+        self.own = Some(Candidate { derivation, until: Instant::now() + life, has_vote: false });
         Ok(())
     }
 }

@@ -50,17 +50,7 @@ pub struct LogSearch {
 }
 
 pub fn routes() -> Routes {
-    routes![log(Viewer): [NotFound, StaleToken], cut(Account): [Forbidden, NotFound, NotLeader, NoLeader, OutcomeUnknown]]
-}
-
-pub(super) fn must_be_on(context: &Context) -> Result<(), Problem> {
-    if context.api.replica.read(|view| audit::is_on(view.records))? {
-        return Ok(());
-    }
-    Err(Problem::new(
-        Code::NotFound,
-        "auditing has not started; an administrator starts it with `tercet audit snapshot`",
-    ))
+    routes![log(Viewer): [StaleToken], cut(Account): [Forbidden, NotLeader, NoLeader, OutcomeUnknown]]
 }
 
 /// Lists a tenant's confirmed events in the order of the audit log, which is the same at every cloud. If the log has gone back
@@ -83,7 +73,6 @@ pub async fn log(
         return Err(Problem::invalid("pass either a cursor as after, or a position as from"));
     }
     context.tenant(&tenant).await?;
-    must_be_on(&context)?;
     let replica = &context.api.replica;
     let settled = replica.read(|view| settled_size(&view))?;
     let page = AuditLogPage { entries: Vec::new(), next: start.position, size: 0, blocked: false };
@@ -173,7 +162,6 @@ pub async fn cut(
     }
     expect_plain(&headers)?;
     context.must_lead()?;
-    must_be_on(&context)?;
     let shared = &context.api.federation.shared;
     let (heads, begun) = (request_cut(shared)?, Instant::now());
     while begun.elapsed() < REQUEST_LIFE {

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use tercet_api::schemas::{Bytes, EventId, Name};
 use tercet_core::audit::bundle::{self, Bundle, MAX_LATER, MEDIA_TYPE, Receipt, Subject, Unproven};
 use tercet_core::audit::snapshot::{self, Snapshot};
-use tercet_core::audit::{self, anchors, schedule};
+use tercet_core::audit::{anchors, schedule};
 use tercet_core::certificate::{Certificate, TrustBundle};
 use tercet_core::ids::{EventKey, TenantId};
 use tercet_core::rejection::Code;
@@ -120,14 +120,8 @@ fn too_new(context: &Context, key: &EventKey, number: Option<u64>) -> Result<Str
         return Ok(format!("{key} is newer than snapshot {number}; name a later one, or none"));
     }
     let now = context.api.env.wall.now();
-    let next = context
-        .api
-        .replica
-        .read(|view| audit::is_on(view.records)?.then(|| schedule::next_interval(view.records, now)).transpose())?;
-    Ok(match next {
-        None => format!("auditing has not started, so no snapshot covers {key}; {ASK}"),
-        Some(next) => format!("no snapshot covers {key} yet. The next one is due at {}, or {ASK}", next.to_rfc3339()),
-    })
+    let next = context.api.replica.read(|view| schedule::next_interval(view.records, now))?;
+    Ok(format!("no snapshot covers {key} yet. The next one is due at {}, or {ASK}", next.to_rfc3339()))
 }
 
 /// Builds a bundle from its subject, the snapshot's certificate, the anchor receipts, and the snapshots that lead to

@@ -1,17 +1,19 @@
 //! The two reads behind the feed. A node neither orders nor filters them: the client does, on what two clouds agree on.
 
-use super::audit_log::{MAX_SCANNED, READ_RUN, expect_not_rewound, must_be_on, settled_size};
-use crate::Context;
+use super::audit_log::{MAX_SCANNED, READ_RUN, expect_not_rewound, settled_size};
 use crate::error::Problem;
 use crate::request::{Params, Search, read_json};
 use crate::resources::finality::erasure::erased_entry;
 use crate::routes::{Routes, routes};
+use crate::waits::{MAX_WAIT, MAX_WAITERS};
+use crate::{Context, Stopping};
 use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use serde::Deserialize;
 use std::sync::Arc;
+use std::time::Duration;
 use tercet_api::audit_log::Cursor;
 use tercet_api::feed::{ContentsAnswer, ContentsRequest, CutEnd, IndexEntry, IndexPage};
 use tercet_api::feed::{MAX_CONTENTS_BYTES, MAX_PAGE, size_of_content};
@@ -24,13 +26,14 @@ use tercet_core::ids::TenantId;
 use tercet_core::records::Fatal;
 use tercetd_federation::domains::audit::cursors::Cursors;
 use tercetd_raft::View;
+use tokio::time::sleep;
 use utoipa::IntoParams;
 
 /// Room for the most positions, each of twenty digits.
 const MAX_POSITIONS_BODY_BYTES: usize = 32 << 10;
 
 #[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct IndexSearch {
     /// Resume at this cursor of the audit log.
@@ -40,10 +43,17 @@ pub struct IndexSearch {
     /// End before the first provisional cut.
     #[serde(default)]
     settled: bool,
+    /// Give an empty page whose cursor is at the end of the log.
+    #[serde(default)]
+    end: bool,
+    /// If the log ends at the cursor, wait so long for it to grow: at most 60000. Meanwhile the cloud asks for a cut whenever there
+    /// are new events. Only its leader waits.
+    #[serde(default)]
+    timeout_ms: u64,
 }
 
 pub fn routes() -> Routes {
-    routes![index(Viewer): [NotFound, StaleToken], contents(Viewer): [NotFound]]
+    routes![index(Viewer): [NotLeader, NoLeader, StaleToken], contents(Viewer)]
 }
 
 /// Lists a tenant's part of the audit log with the attributes by which the feed orders and filters it. Honest clouds give the same
@@ -55,20 +65,32 @@ pub fn routes() -> Routes {
 pub async fn index(
     State(context): State<Arc<Context>>,
     Params(tenant): Params<TenantId>,
-    Search(IndexSearch { after, settled }): Search<IndexSearch>,
+    Search(search): Search<IndexSearch>,
+    stopping: Stopping,
 ) -> Result<Json<IndexPage>, Problem> {
+    let IndexSearch { mut after, settled, .. } = search;
     if after.position > 0 && after.fingerprint.is_none() {
         return Err(Problem::invalid("after must be a cursor, such as 14-000000a3f09c51d2"));
     }
     context.tenant(&tenant).await?;
-    must_be_on(&context)?;
 
     let replica = &context.api.replica;
+    if search.end {
+        after = replica.read(|view| Cursors::default().at(&view, end_of_log(&view, settled)?))?.unwrap_or_default();
+    } else if search.timeout_ms > 0 {
+        tokio::select! {
+            biased;
+            waited = until_news(&context, after, settled) => waited?,
+            () = sleep(Duration::from_millis(search.timeout_ms).min(MAX_WAIT)) => {}
+            () = stopping.wait() => {}
+        }
+    }
+
     let (size, settled_end) = replica.read(|view| Ok((audit::listed(view.records)?.size, settled_size(&view)?)))?;
     let end = if settled { settled_end } else { size };
 
     // The page ends at a position that depends on the log alone, so that two clouds can agree on it.
-    let scan_end = end.min(after.position.saturating_add(MAX_SCANNED as u64));
+    let scan_end = end.min(after.position.saturating_add(if search.end { 0 } else { MAX_SCANNED as u64 }));
     let mut page = IndexPage::default();
     page.cursor = after;
     while page.cursor.position < scan_end {
@@ -85,6 +107,35 @@ pub async fn index(
     // Checked last, so that a rollback while the page was read is noticed too.
     expect_not_rewound(&context, after)?;
     Ok(Json(page))
+}
+
+fn end_of_log(view: &View<'_>, settled: bool) -> Result<u64, Fatal> {
+    if settled { settled_size(view) } else { Ok(audit::listed(view.records)?.size) }
+}
+
+/// Waits until the log goes on after the cursor, or has gone back.
+async fn until_news(context: &Context, after: Cursor, settled: bool) -> Result<(), Problem> {
+    let (replica, cuts) = (&context.api.replica, &context.api.federation.shared.domains().cuts);
+
+    // A further reader has to poll, and still gets the cuts that the others ask for.
+    if cuts.readers() >= MAX_WAITERS {
+        return Ok(());
+    }
+
+    let (mut progress, mut leadership) = (cuts.wait_as_reader(), replica.leadership());
+    loop {
+        expect_not_rewound(context, after)?;
+        if replica.read(|view| end_of_log(&view, settled))? > after.position {
+            return Ok(());
+        }
+
+        context.must_lead()?;
+        tokio::select! {
+            biased;
+            Ok(()) = leadership.changed() => {}
+            _ = progress.changed() => {}
+        }
+    }
 }
 
 /// Appends the next entries of one cut to the page. It does not advance if the page is full, or this cloud lacks the next event.
@@ -154,7 +205,6 @@ pub async fn contents(
         return Err(Problem::invalid(format!("a request has at most {MAX_PAGE} positions; split it")));
     }
     context.tenant(&tenant).await?;
-    must_be_on(&context)?;
 
     let replica = &context.api.replica;
     let mut answer = ContentsAnswer::default();

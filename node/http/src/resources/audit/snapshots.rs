@@ -65,7 +65,6 @@ pub async fn list(
         let latest = snapshot::latest(view.records)?;
         let answered = latest.as_ref().map(|it| schedule::answered_request(view.state, view.records, it));
         Ok(SnapshotList {
-            auditing: audit::is_on(view.records)?,
             latest: latest.map_or(0, |latest| latest.number),
             answered_request: answered.transpose()?.unwrap_or(0),
             snapshots: Vec::new(),

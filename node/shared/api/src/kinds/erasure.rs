@@ -16,7 +16,6 @@ const RETENTION: Kind = Kind::of::<RetentionSpec>(
     Field::new("keep", Duration, "Counted from the time when the audit log lists an event.").required().example("90d"),
     Field::new("allow_short", Bool, "Confirms that a period of less than a day is meant.").default("false"),
 ])
-.on_create("auditing starts if it has not yet, and cannot be turned off again")
 .on_delete("no further events expire; those that have expired stay erased")
 .loses(retention_losses);
 

@@ -3,37 +3,35 @@
 use super::Type::{Duration, Integer, Name, Time};
 use super::{Field, Kind, Scope, Spec, Transition};
 use tercet_core::audit::bundle::MAX_CUTS;
-use tercet_core::audit::snapshot::{self, AuditSpec, CUT_INTERVAL_MS, RequestSpec, SINGLETON, Snapshot};
+use tercet_core::audit::snapshot::{self, AuditSpec, RequestSpec, SINGLETON, Snapshot};
 
 pub const KINDS: &[Kind] = &[AUDIT, REQUEST, SNAPSHOT];
 
-const STARTS: &str = "auditing starts if it has not yet, and cannot be turned off again";
-
-const AUDIT: Kind =
-    Kind::of::<AuditSpec>(snapshot::AUDIT, Scope::Single(SINGLETON), "The schedule of snapshots and cuts.")
-        .fields(&[
-            Field::new(
-                "snapshot_every",
-                Duration,
-                "The interval of snapshots, from midnight UTC. It must divide a day evenly.",
-            )
-            .default("1d"),
-            Field::new(
-                "cut_every",
-                Duration,
-                "How long a confirmed event waits for the audit log and the feed, from 5s to 1m.",
-            )
-            .implied("1m")
-            .example("5s"),
-        ])
-        .on_change(price_of_cuts)
-        .on_create(STARTS)
-        .on_delete("auditing goes on, with one snapshot a day");
+const AUDIT: Kind = Kind::of::<AuditSpec>(
+    snapshot::AUDIT,
+    Scope::Single(SINGLETON),
+    "The schedule of snapshots and cuts.",
+)
+.fields(&[
+    Field::new(
+        "snapshot_every",
+        Duration,
+        "The interval of snapshots, from midnight UTC. It must divide a day evenly.",
+    )
+    .default("1d"),
+    Field::new(
+        "cut_every",
+        Duration,
+        "The interval of cuts, from 5s to 1m. Without it, that is 1m, or 0.5s while a reader of the feed waits.",
+    )
+    .example("5s"),
+])
+.on_change(effects_of_cuts)
+.on_delete("the clouds make one snapshot a day");
 
 const REQUEST: Kind =
     Kind::of::<RequestSpec>(snapshot::SNAPSHOT_REQUEST, Scope::Single(SINGLETON), "Each version asks for a snapshot.")
-        .fields(&[Field::new("serial", Integer, "A counter that `tercet audit snapshot` increments.").required()])
-        .on_create(STARTS);
+        .fields(&[Field::new("serial", Integer, "A counter that `tercet audit snapshot` increments.").required()]);
 
 const SNAPSHOT: Kind =
     Kind::of::<Snapshot>(snapshot::SNAPSHOT, Scope::Cluster, "The roots of the audit log and of billing at one cut.")
@@ -51,19 +49,16 @@ const SNAPSHOT: Kind =
         ])
         .by_clouds();
 
-fn price_of_cuts(change: &Transition<'_>) -> Vec<String> {
-    let interval =
-        |spec: Option<&Spec>| spec.and_then(|spec| spec.get("cutEveryMs")?.as_u64()).unwrap_or(CUT_INTERVAL_MS);
-    let every = interval(change.after);
-    if every >= interval(change.before) {
+fn effects_of_cuts(change: &Transition<'_>) -> Vec<String> {
+    let interval = |spec: Option<&Spec>| spec.and_then(|spec| spec.get("cutEveryMs")?.as_u64());
+    let Some(every) = interval(change.after).filter(|every| Some(*every) != interval(change.before)) else {
         return Vec::new();
-    }
+    };
+
     let reach = MAX_CUTS as u64 * every / 3_600_000;
     vec![
-        format!(
-            "while events arrive, a proof of omission reaches over {reach} hours between an event's two votes, instead of 68"
-        ),
-        "renewing a cloud takes longer, because each cut is a block of the register".into(),
+        format!("a reader of the feed waits up to {} s for an event, instead of less than one", every / 1_000),
+        format!("while events arrive, a proof of omission reaches over {reach} hours between an event's two votes"),
     ]
 }
 

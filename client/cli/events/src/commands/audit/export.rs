@@ -135,16 +135,13 @@ fn subject(
     Ok((command.tenant.tenant(&cluster.context)?, key))
 }
 
-/// Whether the export may request a snapshot. Auditing must be on already: an export never starts it, because it cannot
-/// be turned off again.
+/// Whether the export may request a snapshot, which only an administrator can.
 async fn may_request(cluster: &Cluster<'_>, command: &Export) -> bool {
-    let read = |cloud: OneCloud| async move { Ok(cloud.snapshots(None, 1).await?.map(|list| list.auditing)) };
-    let is_on = cluster.client.quorum("whether auditing has started", read).await.is_ok_and(|is_on| *is_on);
     let Ok(author) = command.account.author(&cluster.context) else { return false };
     let (Ok(Some(own)), Ok(all)) = (cluster.owner(&author.public()).await, cluster.administrators().await) else {
         return false;
     };
-    is_on && all.contains(&own.id)
+    all.contains(&own.id)
 }
 
 async fn entries(cluster: &Cluster<'_>, trust: &TrustBundle, number: Option<u64>, out: &Path) -> Result<(), Failure> {

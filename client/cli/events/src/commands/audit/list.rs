@@ -42,10 +42,7 @@ pub async fn run(globals: &Globals, command: &List) -> Result<(), Failure> {
 
 fn table(list: &SnapshotList) -> String {
     if list.latest == 0 {
-        return String::from(match list.auditing {
-            true => "no snapshots yet; the clouds are working on the first one",
-            false => "no snapshots; `tercet audit snapshot` makes the first one and starts auditing",
-        });
+        return "no snapshots yet; the first comes a minute after an event, or with `tercet audit snapshot`".into();
     }
     let row = |view: &SnapshotView| {
         vec![

@@ -17,7 +17,7 @@ use tercet_cli_kit::session::Globals;
 /// Snapshot and anchor the audit log, and export and verify proofs
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Have the clouds agree on a snapshot now; the first one starts auditing
+    /// Have the clouds agree on a snapshot now
     Snapshot(snapshot::Snapshot),
     /// Send the latest snapshot to the anchors in anchors.toml, or show their states
     Anchor(anchor::Anchor),

@@ -2,6 +2,7 @@
 
 use super::KeyArgs;
 use super::erasure::{self, Subject};
+use super::feed::CUT_TIMEOUT;
 use clap::Args;
 use serde_json::json;
 use tercet::OneCloud;
@@ -63,6 +64,10 @@ pub async fn run(globals: &Globals, command: &Erase) -> Result<(), Failure> {
             output::part(&format!("{}\n\n", plan.steps.iter().map(Step::text).collect::<String>()))?;
         }
         let author = command.change.account.author(&cluster.context)?;
+
+        // A consumer that follows the feed would otherwise never see an event that has just become FINAL.
+        globals.interactive(&cluster.context, CUT_TIMEOUT)?.list_confirmed_events(&tenant).await?;
+
         match send_one(&cluster, &author, &why, plan.after, plan.steps).await {
             // A concurrent request has ordered the same erasure, which counts as success.
             Err(failure) if failure.is("change_conflict") && cluster.object(&id).await?.is_some() => {}
@@ -73,6 +78,7 @@ pub async fn run(globals: &Globals, command: &Erase) -> Result<(), Failure> {
 }
 
 const REJECTS: &str = "it at every cloud that waits for a manual decision, so it may never become FINAL";
+const UNREAD: &str = "a consumer that has not read it yet gets only `erased`";
 
 fn effects(tenant: &TenantId, key: &EventKey, event: &EventErasure) -> String {
     let size = event.payload_bytes.map_or_else(String::new, |bytes| format!(" ({} bytes)", grouped(bytes)));
@@ -82,6 +88,7 @@ fn effects(tenant: &TenantId, key: &EventKey, event: &EventErasure) -> String {
         ("event", format!("{key} of tenant {tenant}, {}", tercet::events::level_name(event.level))),
         ("rejects", if event.level == Level::Pending { REJECTS.into() } else { String::new() }),
         ("erases", format!("its payload{size}, id, attributes, signature and content hash")),
+        ("feed", if event.level >= Level::Final { UNREAD.into() } else { String::new() }),
         ("keeps", format!("its tag, its salted hash, {} votes{entry}", event.votes.len())),
         ("keeps for billing", usage.to_owned()),
     ])

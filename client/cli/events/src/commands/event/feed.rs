@@ -3,7 +3,7 @@
 use super::content;
 use clap::Args;
 use std::time::Duration;
-use tercet::feed::{FeedCursor, FeedEvent, Filter, MAX_PAGE, resume_from};
+use tercet::feed::{FeedEvent, Filter, MAX_PAGE, Start, resume_from};
 use tercet_cli_kit::exit::{Failure, OTHER};
 use tercet_cli_kit::output::{self, Growing};
 use tercet_cli_kit::session::{Globals, TenantArgs};
@@ -13,13 +13,14 @@ use tokio::time::sleep;
 const WAIT: Duration = Duration::from_secs(30);
 /// The pause after a read that may succeed later.
 const AFTER_FAILURE: Duration = Duration::from_secs(1);
-/// How long `--cut` may take, unless `--timeout` says otherwise.
-const CUT_TIMEOUT: Duration = Duration::from_secs(40);
+/// How long a requested cut may take, unless `--timeout` says otherwise.
+pub(super) const CUT_TIMEOUT: Duration = Duration::from_secs(40);
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   tercet event feed --cut
   tercet event feed --tenant pay --type payment --subject order-17
+  tercet event feed --from now --follow
   tercet event feed --from \"$CURSOR\" --follow --settled -o json
 
 Two clouds must agree on the events, and each payload is checked against its hash. The order is the same at every cloud: cut by cut of \
@@ -29,9 +30,9 @@ erased event has `erased` and no `id`.
 To resume, pass the `cursor` of the last event that you processed. If the feed has gone back since, as after a restore, the exit \
 code is 3, and the error names the cursor to use instead.")]
 pub struct Feed {
-    /// Resume at this cursor
+    /// Resume at this cursor; `now` skips the events that the feed has so far
     #[arg(long, value_name = "CURSOR", default_value = "0")]
-    from: FeedCursor,
+    from: Start,
     /// Only events with this CloudEvents type
     #[arg(long = "type", value_name = "TYPE")]
     kind: Option<String>,
@@ -62,12 +63,15 @@ pub async fn run(globals: &Globals, command: Feed) -> Result<(), Failure> {
     filter.kind = command.kind;
     filter.subject = command.subject;
     filter.settled = command.settled;
-    let mut feed = client.feed(&tenant, filter, command.from);
+    let has_filter = filter.kind.is_some() || filter.subject.is_some();
+    let from = client.feed_cursor(&tenant, &filter, command.from).await?;
+    let mut feed = client.feed(&tenant, filter, from);
     let wait = if command.follow { WAIT } else { Duration::ZERO };
 
     let mut table = Growing::default();
     let mut is_empty = true;
     loop {
+        let before = feed.cursor();
         let page = match feed.next(MAX_PAGE, wait).await {
             Ok(page) => page,
             Err(error) if command.follow && error.is_retryable() => {
@@ -88,6 +92,8 @@ pub async fn run(globals: &Globals, command: Feed) -> Result<(), Failure> {
                     table.rows(&["id", "source", "time", "type", "subject", "payload"], page.events.iter().map(row))
                 }
             })?;
+        } else if command.follow && has_filter && page.cursor != before {
+            tercet::tell!("no event matched; resume with --from {}", page.cursor);
         }
         if !page.has_more && !command.follow {
             break;
@@ -96,7 +102,7 @@ pub async fn run(globals: &Globals, command: Feed) -> Result<(), Failure> {
 
     if !globals.is_json() {
         if is_empty {
-            let hint = if command.cut { "" } else { "; new ones take up to a minute, or add --cut" };
+            let hint = if command.cut { "" } else { "; new ones take up to a minute, or add --follow or --cut" };
             tercet::tell!("the feed of tenant {tenant} has no further events{hint}");
         }
         tercet::tell!("resume with --from {}", feed.cursor());

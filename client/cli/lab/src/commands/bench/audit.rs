@@ -1,4 +1,4 @@
-//! `tercet bench audit`: what auditing costs in event throughput, and whether snapshots grow with the log.
+//! `tercet bench audit`: whether the cost of a snapshot grows with the audit log.
 
 use super::events::send_count;
 use super::rounded;
@@ -8,7 +8,6 @@ use serde_json::json;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
-use tercet::client::{Patience, Route};
 use tercet::terminal::grouped;
 use tercet_bench::load::Progress;
 use tercet_bench::usage::Usage;
@@ -19,12 +18,6 @@ use tercet_cli_kit::progress::bar;
 use tercet_cli_kit::session::{Globals, SignArgs};
 use tokio::time::sleep;
 
-/// The pause between cuts under load. A run is shorter than the usual minute between cuts, and must still include the
-/// cost of auditing.
-const CUT_PAUSE: Duration = Duration::from_secs(1);
-const CUT_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long the third cloud and the stores get to finish a run's work.
-const SETTLE: Duration = Duration::from_secs(1);
 /// How many snapshots are taken at each log length. The median time is reported.
 const SNAPSHOTS: usize = 3;
 
@@ -33,13 +26,12 @@ const SNAPSHOTS: usize = 3;
   tercet bench audit
   tercet bench audit --small 10000 --large 100000 -o json
 
-It sends --small events without auditing, starts auditing and takes snapshots, sends as many again with auditing, fills the \
-log to --large, and takes snapshots again. The load is that of `tercet bench events`. CPU and memory are shown for nodes on \
-this machine.
+It sends --small events and takes snapshots, fills the audit log to --large, and takes snapshots again. The load is that of \
+`tercet bench events`. CPU and memory are shown for nodes on this machine.
 
-Use a new test cluster: the events are stored permanently, and auditing cannot be turned off again.")]
+Use a new test cluster: the events are stored permanently.")]
 pub struct Audit {
-    /// Events in each throughput run, and the length of the log at the first snapshots
+    /// The length of the log at the first snapshots
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..))]
     small: u64,
     /// The length of the log at the last snapshots; at least twice --small
@@ -49,15 +41,6 @@ pub struct Audit {
     sign: SignArgs,
     #[command(flatten)]
     account: AccountArgs,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Throughput {
-    events: u64,
-    final_per_second: f64,
-    /// The CPU time per event, summed over all nodes and including the last cut.
-    cpu_us_per_event: Option<f64>,
 }
 
 #[derive(Serialize)]
@@ -84,29 +67,14 @@ pub async fn run(globals: &Globals, command: &Audit) -> Result<(), Failure> {
         return Err(Failure::usage("--large must be at least twice --small"));
     }
     let cluster = Cluster::of(globals)?;
-    let tenant = command.sign.tenant.tenant(&cluster.context)?;
-    match cluster.client.one_cloud(&Route::Any).audit_log_with_erased(&tenant, 0, 1).await.map_err(Failure::from) {
-        Ok(_) => {
-            return Err(Failure::usage("auditing is already on in this cluster; start a new one with `tercetd up`"));
-        }
-        Err(failure) if failure.is("not_found") => {}
-        Err(failure) => return Err(failure),
-    }
     let status = cluster.client.cluster_status().await;
     let pids = status.clouds.iter().flat_map(|cloud| &cloud.nodes).filter_map(|node| node.pid).collect();
     let bench = Bench { cluster, command, pids };
 
-    let without = bench.send("without auditing", command.small, false).await?;
-    let begun = Instant::now();
-    snapshot::take(&bench.cluster, &command.account).await?;
-    let first = begun.elapsed().as_secs_f64();
+    bench.fill(command.small).await?;
     let small = bench.snapshots().await?;
-    let with = bench.send("with auditing", command.small, true).await?;
-    let rest = command.large.saturating_sub(small.log_size + with.events);
-    if rest > 0 {
-        bench.send("filling the log", rest, true).await?;
-    }
-    report(globals, [without, with], first, [small, bench.snapshots().await?])
+    bench.fill(command.large.saturating_sub(small.log_size).max(1)).await?;
+    report(globals, [small, bench.snapshots().await?])
 }
 
 impl Bench<'_> {
@@ -126,37 +94,24 @@ impl Bench<'_> {
         self.usages().map(|usage| usage.rss_bytes).max()
     }
 
-    async fn send(&self, what: &'static str, count: u64, is_audited: bool) -> Result<Throughput, Failure> {
-        let (globals, progress, cpu) = (self.cluster.globals, Arc::new(Progress::default()), self.cpu_ms());
-        let cloud = globals.client(&self.cluster.context, Patience::interactive(CUT_TIMEOUT))?.one_cloud(&Route::Any);
-        let bar = bar(Some(count)).with_message(what);
+    /// Sends events, and takes a first snapshot, which has to list them.
+    async fn fill(&self, count: u64) -> Result<(), Failure> {
+        let progress = Arc::new(Progress::default());
+        let bar = bar(Some(count)).with_message("filling the log");
         let draw = async {
             loop {
                 bar.set_position(progress.done.load(Relaxed));
                 sleep(Duration::from_millis(200)).await;
             }
         };
-        let cut = async {
-            loop {
-                if let Err(error) = cloud.make_cut().await {
-                    return Failure::from(error);
-                }
-                sleep(CUT_PAUSE).await;
-            }
-        };
-        let measured = tokio::select! {
-            measured = send_count(globals, &self.command.sign, count, &progress) => measured,
-            failure = cut, if is_audited => Err(failure),
+        let sent = tokio::select! {
+            sent = send_count(self.cluster.globals, &self.command.sign, count, &progress) => sent,
             never = draw => never,
         };
         bar.finish_and_clear();
-        let measured = measured?;
-        if is_audited {
-            drop(cloud.make_cut().await?);
-        }
-        sleep(SETTLE).await;
-        let cpu_us_per_event = self.cpu_ms_since(cpu).map(|ms| rounded(ms as f64 * 1e3 / measured.done as f64));
-        Ok(Throughput { events: measured.done, final_per_second: rounded(measured.per_second()), cpu_us_per_event })
+
+        sent?;
+        snapshot::take(&self.cluster, &self.command.account).await.map(drop)
     }
 
     async fn snapshots(&self) -> Result<Snapshots, Failure> {
@@ -173,29 +128,16 @@ impl Bench<'_> {
     }
 }
 
-fn report(globals: &Globals, runs: [Throughput; 2], first: f64, snapshots: [Snapshots; 2]) -> Result<(), Failure> {
-    let [without, with] = &runs;
-    let cost = rounded(100.0 * (1.0 - with.final_per_second / without.final_per_second));
+fn report(globals: &Globals, snapshots: [Snapshots; 2]) -> Result<(), Failure> {
     if globals.is_json() {
-        return output::json(&json!({
-            "withoutAuditing": without, "withAuditing": with, "throughputCostPercent": cost,
-            "firstSnapshotSeconds": rounded(first), "snapshots": snapshots,
-        }));
+        return output::json(&json!({ "snapshots": snapshots }));
     }
     let known = |text: Option<String>| text.unwrap_or_else(|| "-".into());
-    let runs = ["off", "on"].into_iter().zip(&runs).map(|(name, run)| {
-        let cpu = known(run.cpu_us_per_event.map(|us| format!("{us:.0} µs")));
-        vec![name.to_owned(), grouped(run.events), grouped(run.final_per_second as u64), cpu]
-    });
     let snapshots = snapshots.iter().map(|it| {
         let [before, after] =
             [it.rss_bytes_before, it.rss_bytes_after].map(|bytes| known(bytes.map(|it| format!("{} MiB", it >> 20))));
         let cpu = known(it.cpu_ms.map(|ms| format!("{ms} ms")));
         vec![grouped(it.log_size), format!("{:.2} s", it.seconds), cpu, before, after]
     });
-    output::print(&format!(
-        "{}\n\nAuditing costs {cost:.1} % of event throughput. The first snapshot, which listed the stored events, took {first:.1} s.\n\n{}",
-        output::table(&["auditing", "events", "final per second", "cpu per event"], runs),
-        output::table(&["log length", "snapshot time", "cpu", "memory before", "memory after"], snapshots),
-    ))
+    output::print(&output::table(&["log length", "snapshot time", "cpu", "memory before", "memory after"], snapshots))
 }

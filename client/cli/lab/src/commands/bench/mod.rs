@@ -24,7 +24,7 @@ use tercet_cli_kit::session::Globals;
 pub enum Command {
     /// Measure offline how long a what-if simulation takes for many customers and draws
     Economics(economics::Economics),
-    /// Measure what auditing costs in event throughput, and how snapshots scale with the audit log
+    /// Measure how snapshots scale with the audit log
     Audit(audit::Audit),
     /// Measure the time and memory of a backup and of a restore, on a temporary cluster
     Backup(backup::Backup),
