@@ -11,7 +11,7 @@ use tercet_core::events::{EventRecord, Level, RecordedVote};
 use tercet_core::ids::Hash;
 use tercet_core::ordering::MAX_SKEW_MS;
 use tercet_core::register::waits::Wait;
-use tercet_core::rules::{FINAL_SEALS_SINCE, PEERS_SINCE};
+use tercet_core::rules::{FINAL_SEALS_SINCE, PEERS_SINCE, PERMANENT_QUARANTINE_SINCE};
 
 /// A broken invariant, with the facts on which an exception can depend.
 #[derive(Clone, Copy)]
@@ -51,6 +51,7 @@ pub const EXCEPTIONS: &[Exception] = &[
             Violation::Of(Invariant::Audits | Invariant::Levels) | Violation::Unconvicted(..) => {
                 world.memory.has_contradicted_before_switch && !world.memory.is_strict
             }
+            Violation::Revived => has_lied_before_switch(world) && world.setup.rules.0 < PERMANENT_QUARANTINE_SINCE,
             _ => false,
         },
     },
@@ -173,12 +174,12 @@ pub const EXCEPTIONS: &[Exception] = &[
             record.marks.conflict && record.settled != before.content
         },
     },
-    // A cloud that has not heard of the replacement still builds certificates under such a set.
+    // A cloud may have taken such a set, and a checkpoint under it, before it heard of the replacement.
     Exception {
         sentence: "Certificates under the others verify only with an earlier trust bundle.",
         covers: |_, violation| {
             let Violation::RefusedCertificate(cloud, trust) = violation else { return false };
-            cloud.state.signer_sets().into_iter().any(|set| !trust.openings.contains(&set.into()))
+            cloud.state.accepted_keys().iter().any(|keys| !keys.is_epoch() && !trust.openings.contains(keys))
         },
     },
     Exception {

@@ -83,6 +83,28 @@ fn an_old_proposal_is_executed_only_if_a_correct_cloud_voted_for_its_block_befor
 }
 
 #[test]
+fn a_quarantine_ends_only_after_a_lie_under_rules_11() {
+    let steps = "event-a-contested,renew-approved-adopting-a,signers-all-both,change-b-alone,bridge-a,dissent-twice-a";
+    let line = |rules: &str| format!("--rules {rules} --liar azure --replay {steps}");
+
+    assert_eq!(broken(&line("11-13 --strict")), Some(Invariant::Quarantine));
+    assert_eq!(["11-13", "12-13 --strict", "13"].map(|rules| broken(&line(rules))), [None; 3]);
+}
+
+#[test]
+fn a_signer_set_that_one_cloud_took_during_the_replacement_needs_an_earlier_bundle() {
+    let steps = "event-a-contested,replace-a-starts,signers-next-b,serve-both";
+    assert_eq!(broken(&format!("--rules 13 --liar azure --replay {steps}")), None);
+}
+
+#[test]
+fn a_tenant_that_both_sides_of_a_fork_create_has_one_secret() {
+    let steps = "cut,complain-both,change-a-alone,serve-a,accept-both-b,wait-moment,offer-head-plain-both,\
+                 offer-head-plain-b,change-b-contested,serve-a";
+    assert_eq!(broken(&format!("--rules 13 --liar azure --replay {steps}")), None);
+}
+
+#[test]
 fn a_walk_finds_a_fault_of_rules_11_and_needs_every_step_of_its_trace() {
     let found = report("--rules 11 --liar gcp --only quarantine --walks 2000").findings.remove(0);
     let replay = |steps: &[steps::Step]| {

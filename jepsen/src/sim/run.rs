@@ -228,7 +228,7 @@ async fn storm(nemesis: &Nemesis, world: &Arc<World>, workloads: &[Arc<dyn Workl
     // `join!` starts with another future at each poll, so a fourth one would reorder the runs without a replacement.
     tokio::join!(nemesis.run(), nemesis.change_members(), futures::future::join(lying, replacing));
     nemesis.restart_all().await;
-    nemesis.synchronise_if_needed();
+    nemesis.synchronise_if_needed(nemesis.swarm.liar.as_ref().map(|(liar, _)| liar.as_str()));
     if let Some((liar, _)) = &liar {
         liar.note_detectable().await;
     }

@@ -114,6 +114,7 @@ impl Succession<'_> {
             let (nemesis, until) = (self.nemesis.again(2, time), Instant::now() + time);
             tokio::join!(nemesis.run(), liar.run(*lie, until), predecessor.use_retired_keys(until));
             nemesis.restart_all().await;
+            nemesis.synchronise_if_needed(Some(cloud));
             liar.note_detectable().await;
             world.end();
         };

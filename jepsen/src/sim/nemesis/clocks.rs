@@ -7,10 +7,10 @@ use tercet_core::time::WallMillis;
 use tercetd::env::WallClock as _;
 
 impl Nemesis {
-    /// Sets late clocks forward, unless two honest clouds agree on the time. guarantees.md excludes that state: "If no two
-    /// working clouds agree within that, changes and failovers can take minutes."
-    pub fn synchronise_if_needed(&self) {
-        let is_honest = |cloud: &&str| self.swarm.liar.as_ref().is_none_or(|(liar, _)| liar != cloud);
+    /// Sets late clocks forward, unless two clouds other than the liar agree on the time. guarantees.md excludes that
+    /// state: "Changes stop, with an alert, while no two correct clouds' clocks agree within five minutes."
+    pub fn synchronise_if_needed(&self, liar: Option<&str>) {
+        let is_honest = |cloud: &&str| liar != Some(cloud);
         let clocks_of = |cloud| {
             let seats = self.cluster.seats_of(cloud);
             Vec::from_iter(seats.iter().map(|seat| self.cluster.with(seat, |place| place.wall.now().0)))
