@@ -310,7 +310,7 @@ pub fn signature_from_text(text: &[u8]) -> Result<TenantSignature, EventError> {
 
 /// Parses the key of a superseded event: an object, or an id under the event's `own_source`.
 fn key_from_json(value: Json<'_>, own_source: &str) -> Result<EventKey, EventError> {
-    if matches!(value, Json::String(_)) {
+    if !matches!(value, Json::Object(_)) {
         return Ok(EventKey::new(own_source, string("supersedes", value)?)?);
     }
 
@@ -323,7 +323,11 @@ fn key_from_json(value: Json<'_>, own_source: &str) -> Result<EventKey, EventErr
             _ => return Err(EventError::UnknownField(shorten(&name))),
         }
     }
-    Ok(EventKey::new(source.unwrap_or_default(), id.ok_or(EventError::Missing("id"))?)?)
+
+    // An omitted source is the empty one. Under another, the sender has probably meant its own, and would correct nothing.
+    let source =
+        source.or_else(|| own_source.is_empty().then(String::new)).ok_or(EventError::Missing("supersedes.source"))?;
+    Ok(EventKey::new(source, id.ok_or(EventError::Missing("id"))?)?)
 }
 
 // ---- parsing shared by CloudEvents and Tercet's plain JSON form ----

@@ -21,11 +21,12 @@ use tercetd_host::mutex::lock;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-/// How often the leader looks for new leaves, without and with a waiting reader. Nothing makes it look more often.
+/// How often the leader looks whether a cut is due, without and with a waiting reader, and while nothing happens.
 const POLL: Duration = Duration::from_millis(200);
-const POLL_FOR_READER: Duration = Duration::from_millis(5);
-/// How often it looks at the clock while nothing happens.
+const POLL_FOR_READER: Duration = Duration::from_millis(25);
 const REST: Duration = Duration::from_secs(5);
+/// The least time between two rounds, whatever wakes the task.
+const GAP: Duration = Duration::from_millis(5);
 /// How long the log may wait for a cut or its entries before that raises an alert.
 const STALLED_AFTER: Duration = Duration::from_secs(120);
 /// How long a request for a cut is pursued.
@@ -81,6 +82,8 @@ enum Round {
     Resting,
     /// No cut is due yet.
     Idle,
+    /// Likewise, but a reader waits, and one will be due within a second.
+    Soon,
     /// The audit log cannot advance, for the given reason.
     Waiting(String),
     /// No cut is agreed for the given reason, although two working clouds are connected.
@@ -125,20 +128,21 @@ async fn run(shared: &Shared) -> Result<(), Fatal> {
                 alerts.raise("audit", "stalled", Severity::Critical, message);
             }
             Round::Waiting(why) | Round::Disagreeing(why) => alerts.raise("audit", "stalled", Severity::High, why),
-            Round::Listed | Round::Resting | Round::Idle => alerts.clear("audit", "stalled"),
+            Round::Listed | Round::Resting | Round::Idle | Round::Soon => alerts.clear("audit", "stalled"),
         }
         if matches!(round, Round::Listed) {
             continue;
         }
 
         // Another cloud's proposal, and its execution, each come with a step of the register.
-        let earliest = sleep(POLL_FOR_READER);
-        let poll = sleep(if cuts.readers() > 0 { POLL_FOR_READER } else { POLL });
+        let earliest = sleep(GAP);
         let has_leaves = async {
-            if matches!(round, Round::Resting) {
-                let _ = timeout(REST, applied.changed()).await;
+            match round {
+                Round::Resting if cuts.readers() > 0 => _ = timeout(REST, applied.changed()).await,
+                Round::Resting => _ = tokio::join!(timeout(REST, applied.changed()), sleep(POLL)),
+                Round::Soon => sleep(POLL_FOR_READER).await,
+                _ => sleep(POLL).await,
             }
-            poll.await;
         };
         tokio::select! {
             biased;

@@ -133,8 +133,15 @@ impl NextCut {
 
         let Attempt { before, own, adopted, due_since, quiet, objection, .. } = &self.attempt;
         let is_resting = may_follow && own.is_none() && adopted.is_none() && quiet.as_ref() == Some(&view);
+
+        // A reader's cut is due half a second after the last one, and this cloud's turn comes at most a second later.
+        let is_recent = |at: &Option<Instant>| at.is_some_and(|at| at.elapsed() <= MIN_INTERVAL + TURN_FOR_READER);
+        let is_soon = shared.domains().cuts.readers() > 0 && (is_recent(&self.last_cut_at) || is_recent(due_since));
+
         let why = match objection {
-            _ if due_since.is_none() => return Ok(if is_resting { Round::Resting } else { Round::Idle }),
+            _ if due_since.is_none() && is_resting => return Ok(Round::Resting),
+            _ if is_soon => return Ok(Round::Soon),
+            _ if due_since.is_none() => return Ok(Round::Idle),
             _ if !may_vote => "this cloud may not vote".into(),
             _ if connected.is_empty() => "no other cloud is connected".into(),
             Some(why) => format!("another cloud's proposal was refused, because {why}"),

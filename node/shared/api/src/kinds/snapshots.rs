@@ -58,7 +58,7 @@ fn effects_of_cuts(change: &Transition<'_>) -> Vec<String> {
     let reach = MAX_CUTS as u64 * every / 3_600_000;
     vec![
         format!("a reader of the feed waits up to {} s for an event, instead of less than one", every / 1_000),
-        format!("while events arrive, a proof of omission reaches over {reach} hours between an event's two votes"),
+        format!("while events arrive, a proof of omission reaches over {reach} h between an event's two votes"),
     ]
 }
 

@@ -64,7 +64,12 @@ pub async fn run(globals: &Globals, command: Feed) -> Result<(), Failure> {
     filter.subject = command.subject;
     filter.settled = command.settled;
     let has_filter = filter.kind.is_some() || filter.subject.is_some();
-    let from = client.feed_cursor(&tenant, &filter, command.from).await?;
+    let from = loop {
+        match client.feed_cursor(&tenant, &filter, command.from).await {
+            Err(error) if command.follow && error.is_retryable() => pause_after(&error).await,
+            found => break found?,
+        }
+    };
     let mut feed = client.feed(&tenant, filter, from);
     let wait = if command.follow { WAIT } else { Duration::ZERO };
 
@@ -75,8 +80,7 @@ pub async fn run(globals: &Globals, command: Feed) -> Result<(), Failure> {
         let page = match feed.next(MAX_PAGE, wait).await {
             Ok(page) => page,
             Err(error) if command.follow && error.is_retryable() => {
-                tercet::tell!("warning: {error}; trying again");
-                sleep(AFTER_FAILURE).await;
+                pause_after(&error).await;
                 continue;
             }
             Err(error) => {
@@ -100,14 +104,21 @@ pub async fn run(globals: &Globals, command: Feed) -> Result<(), Failure> {
         }
     }
 
-    if !globals.is_json() {
-        if is_empty {
-            let hint = if command.cut { "" } else { "; new ones take up to a minute, or add --follow or --cut" };
-            tercet::tell!("the feed of tenant {tenant} has no further events{hint}");
-        }
+    if is_empty && !globals.is_json() {
+        let hint = if command.cut { "" } else { "; new ones take up to a minute, unless you add --follow" };
+        tercet::tell!("the feed of tenant {tenant} has no further events{hint}");
+    }
+
+    // In JSON, each event has its cursor, and that is enough unless events were skipped.
+    if !globals.is_json() || has_filter || command.from == Start::Now {
         tercet::tell!("resume with --from {}", feed.cursor());
     }
     Ok(())
+}
+
+async fn pause_after(error: &tercet::Error) {
+    tercet::tell!("warning: {error}; trying again");
+    sleep(AFTER_FAILURE).await;
 }
 
 fn lines(events: &[FeedEvent]) -> Result<String, Failure> {
