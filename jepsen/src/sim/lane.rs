@@ -118,9 +118,9 @@ fn question(question: &Question) -> String {
         Question::Bodies(tags) => format!("Bodies of {} tags", tags.len()),
         Question::Evidence(ids) => format!("Evidence {} ids", ids.len()),
         Question::Openings => "Openings".to_owned(),
-        Question::Note(cloud) => format!("Note of {cloud}"),
-        Question::Root { cloud, size } => format!("Root of {cloud} at {size}"),
-        Question::Leaf { cloud, index, size } => format!("Leaf {index} of {cloud} at {size}"),
+        Question::Note(cloud, _) => format!("Note of {cloud}"),
+        Question::Root { cloud, size, .. } => format!("Root of {cloud} at {size}"),
+        Question::Leaf { cloud, index, size, .. } => format!("Leaf {index} of {cloud} at {size}"),
         Question::Testimony(tags) => format!("Testimony on {} tags", tags.len()),
         Question::Proofs(_) => "Proofs".to_owned(),
     }

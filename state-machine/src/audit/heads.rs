@@ -2,11 +2,10 @@
 //! that another cloud proposes.
 
 use super::cut::{Cut, Head, MAX_ADVANCE};
-use crate::base::ids::{CloudId, EpochId, Hash};
+use crate::base::ids::{CloudId, EpochId};
 use crate::base::records::{Fatal, Records};
 use crate::finality::epochs;
 use crate::finality::ledger::Ledger;
-use crate::finality::logs::StoredNodes;
 
 /// Drafts the cut that follows `before` from the vote logs stored here, adding at most `limit` leaves per cloud. The
 /// draft keeps the audit log size and root of `before` until its entries are derived.
@@ -42,7 +41,7 @@ fn draft_without(
             };
             let size = held.min(end.unwrap_or(u64::MAX)).min(old.saturating_add(room)).max(old);
             if size > old
-                && let Some(root) = root_at(ledger, records, cloud, &epoch, size)?
+                && let Some(root) = ledger.root_in(records, (cloud, &epoch), size)?
             {
                 heads.retain(|head| head.epoch != epoch);
                 heads.push(Head { cloud: cloud.clone(), epoch, size, root });
@@ -128,16 +127,5 @@ fn end(ledger: &Ledger, records: &dyn Records, cloud: &CloudId, epoch: &EpochId)
 }
 
 pub(super) fn holds(ledger: &Ledger, records: &dyn Records, head: &Head) -> Result<bool, Fatal> {
-    Ok(root_at(ledger, records, &head.cloud, &head.epoch, head.size)? == Some(head.root))
-}
-
-fn root_at(
-    ledger: &Ledger,
-    records: &dyn Records,
-    cloud: &CloudId,
-    epoch: &EpochId,
-    size: u64,
-) -> Result<Option<Hash>, Fatal> {
-    let log = ledger.memory().logs.get(&(cloud.clone(), *epoch)).filter(|log| size <= log.size());
-    log.map(|log| StoredNodes { records, cloud, epoch }.root(&log.frontier, size)).transpose()
+    Ok(ledger.root_in(records, (&head.cloud, &head.epoch), head.size)? == Some(head.root))
 }

@@ -104,14 +104,14 @@ impl Equivocate {
         let asked = self.questions.remove(&(lane.connection, id));
         let own = |cloud: &CloudId| *cloud == hands.cloud;
         match (asked, answer) {
-            (Some(Question::Note(cloud)), Answer::Note(Some(note))) if own(&cloud) => {
+            (Some(Question::Note(cloud, _)), Answer::Note(Some(note))) if own(&cloud) => {
                 Answer::Note(self.note(hands, &lane.from, &note).map(Box::new))
             }
-            (Some(Question::Root { cloud, size }), Answer::Root(Some(_))) if own(&cloud) && size > self.fork_at => {
+            (Some(Question::Root { cloud, size, .. }), Answer::Root(Some(_))) if own(&cloud) && size > self.fork_at => {
                 let reached = self.reach(hands, &lane.from, size);
                 Answer::Root(self.branch.root(size).filter(|_| reached))
             }
-            (Some(Question::Leaf { cloud, index, size }), Answer::Leaf(Some(_)))
+            (Some(Question::Leaf { cloud, index, size, .. }), Answer::Leaf(Some(_)))
                 if own(&cloud) && size > self.fork_at =>
             {
                 let reached = self.reach(hands, &lane.from, size);

@@ -115,16 +115,18 @@ pub enum Question {
     Bodies(Vec<Tag>),
     Evidence(Vec<Hash>),
     Openings,
-    /// Asks for the latest note that the server holds of a cloud.
-    Note(CloudId),
+    /// Asks for the latest note that the server holds of a cloud, in the given epoch or else the current one.
+    Note(CloudId, Option<EpochId>),
     /// Asks for the root of a log at a size.
     Root {
         cloud: CloudId,
+        epoch: EpochId,
         size: u64,
     },
     /// Asks for a leaf, and its inclusion proof in the log of that size.
     Leaf {
         cloud: CloudId,
+        epoch: EpochId,
         index: u64,
         size: u64,
     },

@@ -66,16 +66,16 @@ fn a_correction_of_an_unknown_event_gets_a_warning_unless_that_event_is_in_its_b
 fn a_correction_names_its_original_by_id_and_a_near_miss_is_refused_alone() {
     let cluster = Cluster::small();
     let proxy = Sidecar::on(&cluster.cli(), &cluster.scratch().join("proxy.sock"), &[]);
-    proxy.post(EVENTS, &json!({ "id": "p1", "source": "/shop", "payload": 5 })).ok("certificate");
-    proxy.post(EVENTS, &json!({ "id": "p2", "source": "/shop", "payload": 6, "supersedes": "p1" })).ok("certificate");
+    proxy.post(EVENTS, json!({ "id": "p1", "source": "/shop", "payload": 5 })).ok("certificate");
+    proxy.post(EVENTS, json!({ "id": "p2", "source": "/shop", "payload": 6, "supersedes": "p1" })).ok("certificate");
     let read = proxy.get(&format!("{EVENTS}/p2?source=/shop")).ok("certificate");
     assert_eq!(read["supersedes"], json!({ "source": "/shop", "id": "p1" }));
 
     let event =
         |id, name: &str| json!({ "specversion": "1.0", "id": id, "source": "/shop", "type": "pay", name: "p2" });
-    proxy.post(EVENTS, &event("p3", "supersedes")).refused("invalid_request", "supersedesid");
+    proxy.post(EVENTS, event("p3", "supersedes")).refused("invalid_request", "supersedesid");
     let answer =
-        proxy.post(EVENTS, &json!([event("p3", "supercedesid"), event("p4", "supersedesid")])).ok("certificate");
+        proxy.post(EVENTS, json!([event("p3", "supercedesid"), event("p4", "supersedesid")])).ok("certificate");
     assert_eq!([0, 1].map(|at| answer["results"][at]["ok"].is_object()), [false, true], "{answer}");
 }
 

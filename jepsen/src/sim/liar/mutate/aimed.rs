@@ -108,7 +108,7 @@ impl Mutator {
                     (_, Answer::Openings(keys)) => keys.extend(face.keys.iter().cloned()),
                     (_, Answer::Evidence(all)) => all.extend(face.evidence.iter().map(|(it, _)| it.clone())),
                     (_, Answer::Bodies(all)) => all.extend(face.evidence.iter().filter_map(|(_, it)| it.clone())),
-                    (Question::Note(cloud), Answer::Note(note)) if cloud == *own => *note = None,
+                    (Question::Note(cloud, _), Answer::Note(note)) if cloud == *own => *note = None,
                     _ => return None,
                 }
             }

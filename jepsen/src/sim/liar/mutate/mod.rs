@@ -324,8 +324,8 @@ impl Mutator {
     fn answer(&mut self, question: Option<Question>, real: Answer, to: usize) -> Answer {
         let (log, own) = (&self.logs[to % self.logs.len()], self.forger.hands.cloud.clone());
         match (question, real) {
-            (Some(Question::Root { cloud, size }), _) if cloud == own => Answer::Root(log.branch.root(size)),
-            (Some(Question::Leaf { cloud, index, size }), _) if cloud == own && index < size => {
+            (Some(Question::Root { cloud, size, .. }), _) if cloud == own => Answer::Root(log.branch.root(size)),
+            (Some(Question::Leaf { cloud, index, size, .. }), _) if cloud == own && index < size => {
                 Answer::Leaf(log.branch.leaf(index).cloned().zip(log.branch.proof(index, size)))
             }
             (Some(Question::Bodies(tags)), Answer::Bodies(mut bodies)) => {

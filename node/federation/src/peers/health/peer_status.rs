@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tercet_api::reason::Reason;
 use tercet_core::epochs::{MAX_SIGNER_SETS, Opening};
-use tercet_core::ids::{CloudId, NodeId};
+use tercet_core::ids::{CloudId, EpochId, NodeId};
 use tercet_core::mutant;
 use tercet_core::ordering::Signed;
 use tercet_core::records::Fatal;
@@ -137,7 +137,7 @@ pub(in crate::peers) struct PeerStatus {
     /// Wakes when a peer answers a ping or a dial.
     pub answered: watch::Sender<()>,
     /// The clouds that are being investigated for a fork, each with the cloud that is asked.
-    pub hunts: Mutex<BTreeSet<(CloudId, CloudId)>>,
+    pub hunts: Mutex<BTreeSet<(EpochId, CloudId)>>,
     pub budgets: Budgets,
     /// Whether this process has waited for the others before its first signature.
     pub guarded: AtomicBool,

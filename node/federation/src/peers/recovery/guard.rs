@@ -34,7 +34,7 @@ async fn ask(shared: &Shared, cloud: &CloudId) {
             continue;
         };
         let asked = Instant::now();
-        let Some(Answer::Note(held)) = link.ask(Question::Note(shared.me.clone())).await else {
+        let Some(Answer::Note(held)) = link.ask(Question::Note(shared.me.clone(), None)).await else {
             answering_since = None;
             continue;
         };

@@ -92,7 +92,7 @@ impl Message for Request {
                 Question::Bodies(tags) | Question::Testimony(tags) => tags.truncate(MAX_ASKED_TAGS),
                 Question::Evidence(ids) => ids.truncate(MAX_ASKED_EVIDENCE),
                 Question::Openings
-                | Question::Note(_)
+                | Question::Note(..)
                 | Question::Root { .. }
                 | Question::Leaf { .. }
                 | Question::Proofs(_) => {}

@@ -55,7 +55,7 @@ struct Relay {
     epochs: usize,
     /// The lost epoch of this cloud that is being fetched from the others.
     lost: Option<EpochId>,
-    disputed: BTreeMap<CloudId, (Instant, Duration)>,
+    disputed: BTreeMap<EpochId, (Instant, Duration)>,
     /// Whether the last check found work that may become due by time alone, so that the task must keep polling.
     pending: bool,
 }
@@ -270,14 +270,14 @@ impl Relay {
         let disputes = shared.replica.read(|view| Ok(view.state.disputes()))?;
         self.pending |= !disputes.is_empty();
         for dispute in disputes {
-            let (due, pause) = self.disputed.get(&dispute.cloud).copied().unwrap_or((now, DISPUTE_PAUSE));
+            let (due, pause) = self.disputed.get(&dispute.epoch).copied().unwrap_or((now, DISPUTE_PAUSE));
             if now < due {
                 continue;
             }
             if let Some(link) = shared.peer_status.link(&dispute.by) {
                 let next = (now + pause, (pause * 2).min(MAX_DISPUTE_PAUSE));
-                self.disputed.insert(dispute.cloud.clone(), next);
-                investigate::start_with_latest(shared, dispute.cloud, link);
+                self.disputed.insert(dispute.epoch, next);
+                investigate::start_with_latest(shared, dispute.cloud, dispute.epoch, link);
             }
         }
         Ok(())

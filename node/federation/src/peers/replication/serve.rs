@@ -367,21 +367,23 @@ fn answer(shared: &Shared, from: &CloudId, question: Question) -> Result<Answer,
             let sent = known.into_iter().filter(|keys| keys.is_epoch() || !mutant!(SignerSetsNotSentOn));
             Answer::Openings(sent.take(MAX_TRUSTED_KEYS).collect())
         }
-        Question::Note(cloud) if cloud == *from && shared.peer_status.is_outdated(shared)? => Answer::Outdated,
-        Question::Note(ref cloud) => Answer::Note(match *cloud == shared.me {
+        Question::Note(cloud, None) if cloud == *from && shared.peer_status.is_outdated(shared)? => Answer::Outdated,
+        Question::Note(ref cloud, None) => Answer::Note(match *cloud == shared.me {
             true => shared.signed.borrow().as_ref().map(|note| Box::new(SignedNote::clone(note))),
             false if cloud == from => replica.read(|view| view.state.longest_note(view.records, cloud))?.map(Box::new),
             false => replica
                 .read(|view| Ok(view.state.note(cloud).filter(|it| admission::note_fits(it)).cloned().map(Box::new)))?,
         }),
-        Question::Root { ref cloud, size } => {
-            Answer::Root(replica.read(|view| view.state.root_at(view.records, cloud, size))?)
+        Question::Note(ref cloud, Some(ref epoch)) => {
+            let note = replica.read(|view| view.state.longest_note_in(view.records, (cloud, epoch)))?;
+            Answer::Note(note.filter(admission::note_fits).map(Box::new))
         }
-        Question::Leaf { ref cloud, index, size } => Answer::Leaf(replica.read(|view| {
-            let Some(leaf) = view.state.leaf(view.records, cloud, index)? else { return Ok(None) };
-            let proof = view.state.proof(view.records, cloud, index, size)?;
-            Ok(proof.map(|proof| (leaf, proof)))
-        })?),
+        Question::Root { ref cloud, ref epoch, size } => {
+            Answer::Root(replica.read(|view| view.state.root_in(view.records, (cloud, epoch), size))?)
+        }
+        Question::Leaf { ref cloud, ref epoch, index, size } => {
+            Answer::Leaf(replica.read(|view| view.state.proven_leaf(view.records, (cloud, epoch), index, size))?)
+        }
         Question::Testimony(ref tags) => replica.read(|view| {
             let held = |tag| {
                 let mut statements = view.state.testimony(view.records, std::slice::from_ref(tag))?;

@@ -38,7 +38,7 @@ pub(in crate::peers) async fn fetch(shared: &Shared, cloud: &CloudId, third: &Cl
             seen = testimony::ask_for_notes(shared, &seen).await;
         }
 
-        let Some(Answer::Note(Some(note))) = link.ask(Question::Note(cloud.clone())).await else { continue };
+        let Some(Answer::Note(Some(note))) = link.ask(Question::Note(cloud.clone(), None)).await else { continue };
         let is_news = shared.replica.read(|view| Ok(view.state.is_news(cloud, &note)))?;
         // A checkpoint that `apply` does not keep stays news, so each is proposed once.
         let news = is_news.then(|| note.body.clone());

@@ -1,6 +1,7 @@
 //! Which renewals the other clouds follow.
 
 use super::sim::{CLOUDS, Sim, cloud};
+use crate::peers::recovery::epochs::introduce_shown;
 use std::time::Duration;
 use tercet_core::command::Command;
 use tercet_core::events::Level;
@@ -80,5 +81,28 @@ async fn clouds_that_accepted_rival_certificates_advise_a_replacement() {
         let says = alert(&sim, at, "gcp.rival-epochs").await.unwrap();
         assert!(says.contains("`tercetd renew --cloud gcp --replace`"), "{says}");
     }
+    sim.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fork_is_proven_although_its_cloud_has_renewed_since() {
+    let mut sim = Sim::start(1).await;
+    sim.until_heads_agree().await;
+    sim.isolate("gcp");
+    sim.cut("aws", "azure");
+    sim.forge("gcp", "aws", &["one"]).await;
+    sim.forge("gcp", "azure", &["another", "and-more"]).await;
+
+    let approval = sim.renew_with_own_key("gcp").await;
+    sim.isolate("gcp");
+    for at in ["aws", "azure"] {
+        let (shared, shown) = (&sim.federation(at).await.shared, vec![sim.rival_epoch("gcp", 1)]);
+        introduce_shown(shared, &cloud("gcp"), shown, Some(&approval)).await;
+        assert_eq!(epoch_of_gcp(&sim, at), Some(1));
+    }
+
+    sim.heal();
+    sim.isolate("gcp");
+    sim.until(|| sim.evidence("aws") > 0 && sim.evidence("azure") > 0, "the fork is proven").await;
     sim.stop().await;
 }

@@ -80,6 +80,10 @@ impl Ledger {
 
     /// Whether a cloud was proven to lie in its current epoch.
     pub fn is_frozen(&self, cloud: &CloudId) -> bool {
-        self.memory.current.get(cloud).is_some_and(|epoch| self.memory.frozen.contains(&(cloud.clone(), *epoch)))
+        self.memory.current.get(cloud).is_some_and(|epoch| self.has_lied_in(cloud, epoch))
+    }
+
+    pub fn has_lied_in(&self, cloud: &CloudId, epoch: &EpochId) -> bool {
+        self.memory.frozen.contains(&(cloud.clone(), *epoch))
     }
 }

@@ -19,7 +19,7 @@ pub(crate) use apply::{
 pub(crate) use kept::KeptCheckpoints;
 pub use limits::{MAX_JUMP, MAX_UNBACKED_BYTES, MAX_UNBACKED_LEAVES, PeerLimits};
 pub(crate) use missing::{Reserves, take_body};
-pub use serve::Dispute;
+pub use serve::{Dispute, LogId};
 
 use crate::base::ids::{CloudId, EpochId, Hash};
 use crate::base::transparency::{Leaf, SignedNote};

@@ -12,6 +12,9 @@ use crate::finality::logs::{Log, StoredNodes};
 /// The approximate size of a vote's leaf on the wire.
 const LEAF_BYTES: usize = 160;
 
+/// The vote log of one epoch of a cloud.
+pub type LogId<'a> = (&'a CloudId, &'a EpochId);
+
 /// A size and root of `cloud`'s log that cloud `by` reports to have audited, but that contradicts the leaves stored
 /// here.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -225,8 +228,13 @@ impl Ledger {
 
     /// The root that a cloud's current log had at `size` leaves, or `None` if fewer leaves are stored.
     pub fn root_at(&self, records: &dyn Records, cloud: &CloudId, size: u64) -> Result<Option<Hash>, Fatal> {
-        let Some((epoch, log)) = self.current_log(cloud).filter(|(_, log)| size <= log.size()) else { return Ok(None) };
-        StoredNodes { records, cloud, epoch: &epoch }.root(&log.frontier, size).map(Some)
+        self.memory.current.get(cloud).map_or(Ok(None), |epoch| self.root_in(records, (cloud, epoch), size))
+    }
+
+    /// Like [`Self::root_at`], for any epoch.
+    pub fn root_in(&self, records: &dyn Records, (cloud, epoch): LogId<'_>, size: u64) -> Result<Option<Hash>, Fatal> {
+        let log = self.memory.logs.get(&(cloud.clone(), *epoch)).filter(|log| size <= log.size());
+        log.map(|log| StoredNodes { records, cloud, epoch }.root(&log.frontier, size)).transpose()
     }
 
     pub fn leaf(&self, records: &dyn Records, cloud: &CloudId, index: u64) -> Result<Option<Leaf>, Fatal> {
@@ -245,8 +253,24 @@ impl Ledger {
         size: u64,
     ) -> Result<Option<Vec<Hash>>, Fatal> {
         let Some((epoch, _)) = self.current_log(cloud) else { return Ok(None) };
-        let nodes = StoredNodes { records, cloud, epoch: &epoch };
-        self.with_tree(&nodes, size, |tree, held| (index < held).then(|| tree.inclusion_proof(index)).transpose())
+        Ok(self.proven_leaf(records, (cloud, &epoch), index, size)?.map(|(_, proof)| proof))
+    }
+
+    /// A leaf of any epoch, with its [proof](Self::proof).
+    pub fn proven_leaf(
+        &self,
+        records: &dyn Records,
+        (cloud, epoch): LogId<'_>,
+        index: u64,
+        size: u64,
+    ) -> Result<Option<(Leaf, Vec<Hash>)>, Fatal> {
+        let nodes = StoredNodes { records, cloud, epoch };
+        self.with_tree(&nodes, size, |tree, held| {
+            if index >= held {
+                return Ok(None);
+            }
+            Ok(nodes.leaf(index)?.zip(Some(tree.inclusion_proof(index)?)))
+        })
     }
 
     /// Proves that a vote is in its cloud's log, against the mirror's latest checkpoint. Returns `None` if that

@@ -2,7 +2,7 @@
 //! checkpoint. That checkpoint and the chunk's proof are kept, so that this cloud can pass the leaves on, and prove a
 //! fork among them, even if their sender never returns. The checkpoint's audits do not count.
 
-use super::LogChunk;
+use super::{LogChunk, LogId};
 use crate::base::ids::{CloudId, EpochId, Hash};
 use crate::base::learnt::learnt;
 use crate::base::records::{Fatal, Records};
@@ -64,8 +64,16 @@ impl Ledger {
 
     /// The checkpoint that covers the most of the mirror of another cloud's current log.
     pub fn longest_note(&self, records: &dyn Records, cloud: &CloudId) -> Result<Option<SignedNote>, Fatal> {
-        let Some(epoch) = self.memory.current.get(cloud) else { return Ok(None) };
-        Ok(self.tail_note(records, cloud, epoch)?.or_else(|| self.note(cloud).cloned()))
+        self.memory.current.get(cloud).map_or(Ok(None), |epoch| self.longest_note_in(records, (cloud, epoch)))
+    }
+
+    /// Like [`Self::longest_note`], for any epoch.
+    pub fn longest_note_in(
+        &self,
+        records: &dyn Records,
+        (cloud, epoch): LogId<'_>,
+    ) -> Result<Option<SignedNote>, Fatal> {
+        Ok(self.tail_note(records, cloud, epoch)?.or_else(|| self.note_in(cloud, epoch).cloned()))
     }
 
     fn tail(&self, records: &dyn Records, at: &(CloudId, EpochId)) -> Result<Option<Tail>, Fatal> {
