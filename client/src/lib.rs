@@ -46,14 +46,14 @@ mod register;
 
 // The folders group the modules for contributors. Users find each module at the top.
 pub use agreed::Agreed;
-pub use audit::{audit_log, feed};
+pub use audit::{audit_log, feed, period};
 pub use client::Client;
 pub use connection::fault::{ConnectionError, ConnectionFault};
 pub use connection::{agreed, client, context, error, http, one_cloud};
 pub use context::Context;
 pub use domains::{leases, picker, statuses, traffic, values};
 pub use error::Error;
-pub use finality::{confirmers, contents, events, evidence, exports, sign, verify, watch};
+pub use finality::{confirmers, contents, events, evidence, exports, lookup, sign, verify, watch};
 pub use one_cloud::{OneCloud, Reply, ReplyError};
 pub use register::objects;
 pub use tercet_api::unverified::Unverified;

@@ -42,6 +42,8 @@ mod domains;
 mod election;
 pub mod erasure;
 mod hooks;
+#[doc(hidden)]
+pub mod index;
 mod parts;
 pub mod queues;
 #[doc(hidden)]
@@ -55,7 +57,7 @@ pub mod rows;
 pub mod state;
 
 #[doc(hidden)]
-pub use base::{attributes, codec, decision, limits, quote, records, rules, secrecy, text, wire};
+pub use base::{attributes, codec, decision, limits, quote, records, rules, secrecy, text, wire, withdrawal};
 pub use base::{
     canonical, cloudevents, content, declared, genesis, ids, rejection, roots, signature, time, transparency,
 };

@@ -16,6 +16,7 @@ use crate::erasure;
 use crate::finality::ledger::{self, Ledger, Tx};
 use crate::finality::{epochs, events, evidence, mirrors};
 use crate::hooks::DomainHooks;
+use crate::index;
 use crate::queues;
 use crate::register::{self, Effect, Hooks, Kinds, Limit, Stateful};
 use crate::replicas;
@@ -172,6 +173,7 @@ domains! {
     Statuses: statuses, Box<statuses::Command>, Clients;
     Confirmers: confirmers, confirmers::Command, Clients, confirmers::Confirmers;
     Replicas: replicas, replicas::Command, Clouds, replicas::Replicas;
+    Index: index, index::Command, Clouds, index::Index;
 }
 
 macro_rules! kinds {
@@ -354,6 +356,7 @@ kinds! {
         confirmers::ConfirmersSpec;
         queues::QueuePolicySpec;
         tenants::SeedSpec;
+        index::IndexSpec;
     }
 }
 

@@ -12,7 +12,7 @@ use tercet_tests::{CLOUDS, Cluster, eventually, programs};
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Tenant `pay`: the access of its submitter, and of each cloud's confirmer, who is named `at-CLOUD`.
-fn declare(cluster: &Cluster) -> (Cli, [Cli; 3]) {
+pub fn declare(cluster: &Cluster) -> (Cli, [Cli; 3]) {
     cluster.cli().run(&["tenant", "create", "pay", "--confirmers"]).ok();
     let account = |name: &str, option: &str, value: &str| {
         let file = cluster.scratch().join(format!("{name}.toml"));
@@ -138,8 +138,7 @@ fn a_confirmer_sees_the_other_decisions_and_the_corrections_that_are_signed_and_
     };
     submit("wrong", &[]);
     assert!(shop.run(&["event", "confirm", "wrong"]).expect(2).stderr.contains("--cloud"));
-    assert!(submit("bad-fix", &["--supersedes", "wrong"]).contains("still waits for a decision"));
-    submit("fix", &["--supersedes", "wrong"]);
+    assert!(submit("bad-fix", &["--supersedes", "wrong"]).contains("wrong is still PENDING"));
     for by in [&azure, &gcp] {
         by.run(&["event", "reject", "bad-fix", "--reason", "typo"]).ok();
     }
@@ -161,7 +160,7 @@ fn a_confirmer_sees_the_other_decisions_and_the_corrections_that_are_signed_and_
     let told = told.expect(3).stderr;
     assert!(told.contains("at-gcp rejected it at gcp: typo") && told.contains("retrying is useless"), "{told}");
 
-    // The program decides nothing, and keeps what it got about the mistake.
+    // The program decides nothing, and keeps what it got. A rejected correction supersedes nothing.
     let seen = cluster.scratch().join("seen");
     let program =
         format!("read -r e; case $e in *'\"supersedes\":null'*) printf %s \"$e\" > {};; esac; exit 1", seen.display());
@@ -172,10 +171,13 @@ fn a_confirmer_sees_the_other_decisions_and_the_corrections_that_are_signed_and_
             |list: &str, name: &str| Vec::from_iter(event[list].as_array().unwrap().iter().map(|it| it[name].clone()));
         json!([each("supersededBy", "id"), each("decisions", "reason")])
     };
-    eventually("aws shows both", LIMIT, || {
+    eventually("aws shows the decision", LIMIT, || {
         let shown = shown(&aws);
-        check(shown == json!([["fix"], ["stolen card"]]), || shown.to_string())
+        check(shown == json!([[], ["stolen card"]]), || shown.to_string())
     });
+
+    // A cloud that forges the correction gets no rejection from its confirmer.
+    submit("fix", &["--supersedes", "wrong"]);
     if let Some(liar) = StandIn::start(&cluster, "aws-1") {
         let file = cluster.scratch().join("deceived.toml");
         // The copy keeps the access file's mode.
@@ -186,10 +188,12 @@ fn a_confirmer_sees_the_other_decisions_and_the_corrections_that_are_signed_and_
         assert_eq!(shown(&Cli::with_context(file)), json!([[], []]));
     }
 
-    let warned = gcp.run(&["event", "review", "--once", "--", "true"]).ok().stderr;
-    assert!(warned.contains("superseded by") && warned.contains("--reject-superseded"), "{warned}");
-    aws.run(&["event", "review", "--once", "--reject-superseded", "--", "true"]).ok();
-    shop.run(&["event", "get", "wrong", "--wait", "final"]).expect(3);
+    let refused = gcp.run(&["event", "confirm", "wrong"]).expect(3).stderr;
+    assert!(refused.contains("superseded by fix, so it can only be rejected"), "{refused}");
+    for by in [&gcp, &aws] {
+        by.run(&["event", "review", "--once", "--", "true"]).ok();
+    }
+    assert!(shop.run(&["event", "get", "wrong", "--wait", "final"]).expect(3).stderr.contains("superseded by fix"));
     shop.run(&["event", "get", "fix", "--wait", "final"]).ok();
 }
 
@@ -232,10 +236,7 @@ if pid == 0:
     os.execv(sys.argv[1], sys.argv[1:])
 for shown, prompt, typed in [
     (b"first", b"may follow", b"c fine\nc\n"),
-    (b"SUPERSEDED BY", b"may follow", b"c\n"),
-    (b"superseded by", b"Type yes", b"no\n"),
-    (b"Type c", b"may follow", b"r unknown payee\n"),
-    (b"third", b"may follow", b"c\n"),
+    (b"superseded by third", b"may follow", b"r unknown payee\n"),
     (b"no event left", b"", b""),
 ]:
     seen = b""
@@ -248,7 +249,7 @@ for shown, prompt, typed in [
     python.arg(cluster.scratch().join("at-aws.toml"));
     let mut python = Process::start(python);
     assert!(python.wait(LIMIT).success(), "{}", python.output());
-    for (id, said) in [("first", ["confirm", "fine"]), ("second", ["reject", "unknown payee"])] {
+    for (id, said) in [("first", ["confirm", "fine"]), ("second", ["reject", "superseded by third"]), ("third", ["reject", "unknown payee"])] {
         let decision = decision_at_aws(&shop, id);
         assert_eq!([&decision["verdict"], &decision["reason"]], said);
     }

@@ -23,6 +23,7 @@ mod missed_rotation;
 mod objects;
 mod operations;
 mod outage;
+mod outcomes;
 mod package;
 mod patroni;
 mod python;

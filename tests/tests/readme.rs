@@ -115,7 +115,7 @@ fn the_guide_to_confirmers_runs_as_typed() {
     if tercet_needs::Need::Python.lacks("python3") {
         return;
     }
-    let expected = ["waits for a confirmation", "matches invoice 17", "not below 1,000", "VERIFIED", "olga", "piet"];
+    let expected = ["waits for a confirmation", "matches invoice 17", "pay-9 is rejected", "not below 1,000", "VERIFIED", "olga", "piet"];
     run(&script(&["docs/use/confirmers.md"]), &expected);
 }
 
@@ -134,11 +134,26 @@ fn the_ledger_guide_runs_as_typed() {
         "pay-1 is confirmed\npay-2 was rejected: not an amount up to 1,000.00\nrefund-1 is confirmed",
         "pay-1 balance 9000\nrefund-1 balance 7500",
         "pay-1b balance 6500",
-        r#"proven: pay-1 ann {"cents":9000}"#,
-        "VERIFIED",
-        r#"{"cents":9000}"#,
+        "confirmed pay-1 {\"cents\":9000}\nconfirmed pay-1b {\"cents\":8000}\nrejected pay-2 {\"cents\":500000}\nconfirmed refund-1",
     ];
     run(&script(&["docs/use/ledger.md"]), &expected);
+}
+
+#[test]
+fn the_payout_service_in_node_runs_as_typed() {
+    if tercet_needs::Need::Node.lacks("npm") {
+        return;
+    }
+    let expected = [
+        "p-1 is confirmed\np-2 was rejected: above 1,000.00\np-3 was rejected: past its deadline",
+        "p-1b is confirmed, and its original is FINAL",
+        "p-1 9000 confirmed, corrected by p-1b\np-3 700 rejected\np-1b 8000 confirmed",
+        "pay p-1 9000\n",
+        "pay p-1b -1000",
+        "2 confirmed, 2 rejected, 0 erased",
+        "the given keys have decided every event",
+    ];
+    run(&script(&["docs/use/node.md"]), &expected);
 }
 
 #[test]

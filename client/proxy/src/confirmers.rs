@@ -1,23 +1,26 @@
 //! Lists the events that wait at one cloud, and decides them. Whether an event waits, and whether the cloud has voted, is that cloud's word.
 
+use crate::batch::{OneOrMany, Results, respond};
 use crate::cluster::{Cluster, Proof, answered};
 use crate::error::Failure;
-use crate::events::respond;
 use crate::lock;
-use crate::request::{Body, Nothing, Params, Search};
+use crate::request::{Body, MAX_WAIT, Nothing, Params, Search};
 use axum::extract::State;
 use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tercet::confirmers::{Choice, MAX_WAITING_PAGE, Reviewer, Verdict, WaitingEvent, WaitingPage};
 use tercet::{Error, Unverified};
+use tercet_api::events::Answer;
+use tercet_api::schemas::HashHex;
 use tercet_core::confirmers::MAX_DECISIONS;
 use tercet_core::ids::{CloudId, EventKey, Hash, Tag, TenantId};
 use tercet_core::signature::PublicKey;
+use utoipa::{IntoParams, OpenApi, ToSchema};
 
 /// A further one replaces another, which costs that one's next request two more round trips.
 const MAX_REVIEWERS: usize = 256;
@@ -30,6 +33,10 @@ struct Kept {
     key: Option<PublicKey>,
     reviewer: Arc<Reviewer>,
 }
+
+#[derive(OpenApi)]
+#[openapi(paths(waiting, decide))]
+pub struct Described;
 
 pub fn routes() -> Router<Arc<Cluster>> {
     Router::new()
@@ -57,15 +64,20 @@ fn reviewer(cluster: &Cluster, place: &(TenantId, CloudId)) -> Result<Arc<Review
     Ok(reviewer)
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct WaitingSearch {
     #[serde(default)]
     after: u64,
     limit: Option<usize>,
+    /// If no event waits, wait so long for one: at most 60000.
+    #[serde(default)]
+    wait_ms: u64,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = WaitingPage)]
 #[serde(rename_all = "camelCase")]
 struct Page {
     events: Vec<WaitingEvent>,
@@ -74,6 +86,12 @@ struct Page {
     has_more: bool,
 }
 
+/// Lists the events that wait for a cloud's decision.
+#[utoipa::path(
+    get, path = "/v1/tenants/{tenant}/clouds/{cloud}/waiting",
+    params(WaitingSearch),
+    responses((status = 200, body = Page)),
+)]
 async fn waiting(
     State(cluster): State<Arc<Cluster>>,
     Params(place): Params<(TenantId, CloudId)>,
@@ -83,24 +101,38 @@ async fn waiting(
     if !(1..=MAX_WAITING_PAGE).contains(&limit) {
         return Err(Failure::invalid(format!("limit must be 1 to {MAX_WAITING_PAGE}")));
     }
+    let wait = Duration::from_millis(search.wait_ms).min(MAX_WAIT);
     let WaitingPage { events, refused, next, has_more, .. } =
-        reviewer(&cluster, &place)?.waiting(search.after, limit).await?;
+        reviewer(&cluster, &place)?.waiting_within(search.after, limit, wait).await?;
     let page = Page { events, withheld: refused.into_iter().map(Failure::from).collect(), next, has_more };
     Ok(Proof::No.of(answered(Unverified::new(&place.1, Json(page)))))
 }
 
 /// It names the content that the program saw, so no cloud can have another one signed.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, ToSchema)]
+#[schema(as = NewDecision)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Item {
     id: String,
     #[serde(default)]
     source: String,
+    #[schema(value_type = HashHex)]
     tag: Tag,
+    #[schema(value_type = HashHex)]
     content_hash: Hash,
+    #[schema(value_type = Answer)]
     verdict: Verdict,
     #[serde(default)]
     reason: String,
+}
+
+/// A decision that is now the cloud's vote.
+#[derive(Debug, Serialize, ToSchema)]
+struct Decided<'a> {
+    id: &'a str,
+    source: &'a str,
+    #[schema(value_type = Answer)]
+    verdict: Verdict,
 }
 
 fn parse(text: &str) -> Result<Choice, Failure> {
@@ -109,6 +141,12 @@ fn parse(text: &str) -> Result<Choice, Failure> {
     Ok(Choice { event: EventKey::new(source, id)?, tag, content_hash, verdict, reason })
 }
 
+/// Confirms or rejects an event at a cloud, or an array of them.
+#[utoipa::path(
+    post, path = "/v1/tenants/{tenant}/clouds/{cloud}/decisions",
+    request_body = OneOrMany<Item>,
+    responses((status = 200, body = Results<Decided>)),
+)]
 async fn decide(
     State(cluster): State<Arc<Cluster>>,
     Params(place): Params<(TenantId, CloudId)>,
@@ -126,9 +164,7 @@ async fn decide(
         lock(&cluster.reviewers.0).remove(&place);
     }
     let results = results?.into_iter().zip(&choices).map(|(result, Choice { event, verdict, .. })| {
-        result
-            .map(|()| json!({ "id": event.id(), "source": event.source(), "verdict": verdict }))
-            .map_err(Failure::from)
+        result.map(|()| Decided { id: event.id(), source: event.source(), verdict: *verdict }).map_err(Failure::from)
     });
     Ok(answered(Unverified::new(&place.1, respond(Proof::No, is_batch, invalid, results.collect())?)))
 }

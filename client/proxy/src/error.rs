@@ -5,15 +5,35 @@ use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use serde_json::json;
 use tercet::context::ContextError;
+use tercet::quarantine::RejectedAt;
 use tercet::{Error, ReplyError};
 use tercet_api::problem::{MEDIA_TYPE, Outcome, Problem};
+use tercet_api::schemas::LevelName;
 use tercet_api::unverified::ANSWERED_BY;
 use tercet_core::ids::InvalidId;
 use tercet_core::quote::abridge;
 use tercet_core::rejection::Code;
+use utoipa::ToSchema;
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, ToSchema)]
+#[schema(as = Error, value_type = ProblemWithExtras)]
 pub struct Failure(pub Box<Problem>);
+
+/// A node's problem document, and the members that the proxy adds to some.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+struct ProblemWithExtras {
+    #[serde(flatten)]
+    problem: Problem,
+    /// The cloud whose refusal no second cloud confirms.
+    answered_by: Option<String>,
+    /// With `rejected`: who rejected the event, and why.
+    rejections: Option<Vec<RejectedAt>>,
+    /// With `stale_token` from the feed or the audit log: the cursor to go on at.
+    resume_from: Option<String>,
+    /// For a correction: the level of its original.
+    original_level: Option<LevelName>,
+}
 
 impl Failure {
     pub fn new(code: Code, detail: impl ToString) -> Self {

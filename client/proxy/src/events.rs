@@ -1,5 +1,6 @@
 //! Submits and reads events. A level is reported only if a certificate proves it for the content that the program sent.
 
+use crate::batch::{OneOrMany, Results, respond};
 use crate::cluster::{AT_ONCE, Cluster, PAUSE, Proof, TURN};
 use crate::error::Failure;
 use crate::reads::relay;
@@ -21,10 +22,13 @@ use tercet::confirmers::Confirmation;
 use tercet::events::{Accepted, BatchItem, MAX_BATCH_EVENTS, Receipt, Wait, level_name};
 use tercet::http::Call;
 use tercet::import::Prepared;
+use tercet::lookup::Outcome;
 use tercet::quarantine::Quarantine;
 use tercet::sign::Signer;
-use tercet::standing::correction_warnings;
+use tercet::standing::{correction_warning, original_levels};
 use tercet::{OneCloud, ReplyError, Unverified};
+use tercet_api::events::PlainEvent;
+use tercet_api::schemas::{Bytes, CloudEvent, HashHex, Key, LevelName, Name};
 use tercet_core::canonical::{self, Json};
 use tercet_core::certificate::Verified;
 use tercet_core::cloudevents;
@@ -33,17 +37,25 @@ use tercet_core::events::Level;
 use tercet_core::ids::{CloudId, EventKey, Hash, TenantId};
 use tercet_core::rejection::Code;
 use tokio::time::{Instant, sleep};
+use utoipa::{IntoParams, OpenApi, ToSchema};
+
+#[derive(OpenApi)]
+#[openapi(paths(submit, read, certificate, withdraw))]
+pub struct Described;
 
 pub fn routes() -> Router<Arc<Cluster>> {
     Router::new()
         .route("/v1/tenants/{tenant}/events", post(submit))
         .route("/v1/tenants/{tenant}/events/{id}", get(read))
         .route("/v1/tenants/{tenant}/events/{id}/certificate", get(certificate))
+        .route("/v1/tenants/{tenant}/events/{id}/withdrawal", post(withdraw))
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SubmitSearch {
+    /// The level to wait for: `final`, which is the default, `sealed` or `none`.
     wait: Option<String>,
     timeout_ms: Option<u64>,
 }
@@ -57,6 +69,15 @@ impl SubmitSearch {
             Some(_) => Err(Failure::invalid("wait must be final, sealed or none")),
         }
     }
+}
+
+/// An event in the plain form, or a CloudEvent.
+#[derive(Serialize, ToSchema)]
+#[serde(untagged)]
+#[expect(dead_code, reason = "only its schema is used")]
+enum NewEvent {
+    Plain(PlainEvent),
+    CloudEvent(CloudEvent),
 }
 
 /// The items of a body, in their order.
@@ -90,6 +111,13 @@ pub fn has_member(json: &Json<'_>, wanted: &str) -> bool {
     matches!(json, Json::Object(members) if members.iter().any(|(name, _)| name == wanted))
 }
 
+/// Submits an event or an array of them, or a CloudEvent in binary mode.
+#[utoipa::path(
+    post, path = "/v1/tenants/{tenant}/events",
+    params(SubmitSearch),
+    request_body = OneOrMany<NewEvent>,
+    responses((status = 200, body = Results<Submitted>)),
+)]
 async fn submit(
     State(cluster): State<Arc<Cluster>>,
     Params(tenant): Params<TenantId>,
@@ -117,35 +145,24 @@ pub async fn submit_body<F: Future<Output = Parsed>>(
     }
     let deadline = Instant::now() + request::wait(search.timeout_ms, cluster.timeout);
     let submission = Submission { cluster, signer: cluster.signer(tenant)?, wait, deadline };
-    let keys = Vec::from_iter(events.iter().map(|Event { content, .. }| (&content.key, content.supersedes.as_ref())));
-    let (warnings, results) =
-        tokio::join!(correction_warnings(&cluster.client, tenant, &keys), submission.run(&events));
+    let mut results = submission.run(&events).await?;
 
-    let mut results = results?;
-    for (result, warning) in results.iter_mut().zip(warnings) {
-        match (result, warning) {
-            (Ok(submitted), warning) => submitted.warning = warning,
-            (Err(failure), Some(warning)) => drop(failure.0.extra.insert("warning".into(), warning.into())),
-            (Err(_), None) => {}
+    let originals = Vec::from_iter(events.iter().filter_map(|event| event.content.supersedes.as_ref()));
+    let levels = original_levels(&cluster.client, tenant, &originals).await;
+    for (result, event) in results.iter_mut().zip(&events) {
+        let Some((original, level)) = event.content.supersedes.as_ref().and_then(|it| levels.get_key_value(it)) else {
+            continue;
+        };
+        let warning = correction_warning(original, *level);
+        match result {
+            Ok(submitted) => (submitted.original_level, submitted.warning) = (Some(*level), warning),
+            Err(Failure(problem)) => {
+                problem.extra.insert("originalLevel".into(), json!(level));
+                problem.extra.extend(warning.map(|it| ("warning".into(), it.into())));
+            }
         }
     }
     respond(if wait.is_some() { Proof::Certificate } else { Proof::No }, is_batch, invalid, results)
-}
-
-/// Puts the results of the valid items between the errors of the invalid ones. A single item's error is the response.
-pub fn respond<T: Serialize>(
-    proof: Proof,
-    is_batch: bool,
-    invalid: Vec<Option<Failure>>,
-    results: Vec<Result<T, Failure>>,
-) -> Result<Response, Failure> {
-    let mut results = results.into_iter();
-    let mut all = invalid.into_iter().filter_map(|invalid| invalid.map(Err).or_else(|| results.next()));
-    if !is_batch && let Some(result) = all.next() {
-        return Ok(proof.json(result?));
-    }
-    let all = all.map(|result| result.map_or_else(|error| json!({ "error": error }), |ok| json!({ "ok": ok })));
-    Ok(proof.json(json!({ "results": all.collect::<Vec<_>>() })))
 }
 
 struct Submission<'a> {
@@ -156,14 +173,19 @@ struct Submission<'a> {
 }
 
 /// The result of an accepted event. Its key, `contentHash` and `level` do not rest on one cloud.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-struct Submitted {
+pub struct Submitted {
     #[serde(flatten)]
     receipt: Receipt,
     /// The cloud that gave the rest of the receipt.
+    #[schema(value_type = Name)]
     answered_by: CloudId,
-    /// Says that the event which this one supersedes can still be confirmed.
+    /// The level of the event that this one supersedes, as a quorum gives it: PENDING, FINAL or QUARANTINED.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<LevelName>)]
+    original_level: Option<Level>,
+    /// Says that the event which this one supersedes may still become FINAL.
     #[serde(skip_serializing_if = "Option::is_none")]
     warning: Option<String>,
 }
@@ -236,7 +258,7 @@ impl Submission<'_> {
         let (claimed, id, source) = (said.level, key.id().to_owned(), key.source().to_owned());
         let (tenant, content_hash, new) = (tenant.clone(), accepted.content, was_new || said.new);
         let receipt = Receipt { tenant, id, source, content_hash, level: Level::Pending, new, ..said };
-        (at, self.prove(event, Submitted { receipt, answered_by, warning: None }, claimed).await)
+        (at, self.prove(event, Submitted { receipt, answered_by, original_level: None, warning: None }, claimed).await)
     }
 
     /// Checks the level that the answering cloud has `claimed`.
@@ -295,7 +317,8 @@ impl Progress {
     }
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 struct ReadSearch {
     #[serde(default)]
@@ -307,24 +330,32 @@ struct ReadSearch {
 }
 
 /// An event as its certificate proves it.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = ProvenEvent)]
 #[serde(rename_all = "camelCase")]
 struct Proven {
+    #[schema(value_type = Name)]
     tenant: TenantId,
     id: String,
     source: String,
+    #[schema(value_type = LevelName)]
     level: Level,
+    #[schema(value_type = HashHex)]
     content_hash: Hash,
     content_type: String,
     attributes: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<serde_json::Value>)]
     payload: Option<Box<RawValue>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     payload_base64: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Key>)]
     supersedes: Option<EventKey>,
+    #[schema(value_type = Name)]
     origin_cloud: CloudId,
     created_at: String,
+    #[schema(value_type = Vec<Name>)]
     voters: Vec<CloudId>,
     #[serde(skip_serializing_if = "Option::is_none")]
     confirmation: Option<Confirmation>,
@@ -357,6 +388,12 @@ impl From<Verified> for Proven {
     }
 }
 
+/// Reads a FINAL or SEALED event.
+#[utoipa::path(
+    get, path = "/v1/tenants/{tenant}/events/{id}",
+    params(ReadSearch),
+    responses((status = 200, body = Proven)),
+)]
 async fn read(
     State(cluster): State<Arc<Cluster>>,
     Params((tenant, id)): Params<(TenantId, String)>,
@@ -378,6 +415,12 @@ async fn read(
     Ok(Proof::Quorum.json(Proven { confirmation, ..proven }))
 }
 
+/// Returns an event's certificate, or its confirmers' decisions, as a binary file.
+#[utoipa::path(
+    get, path = "/v1/tenants/{tenant}/events/{id}/certificate",
+    params(ReadSearch),
+    responses((status = 200, content_type = "application/vnd.tercet.certificate", body = Bytes)),
+)]
 async fn certificate(
     State(cluster): State<Arc<Cluster>>,
     Params((tenant, id)): Params<(TenantId, String)>,
@@ -390,4 +433,40 @@ async fn certificate(
     }
     let (_, bytes) = cluster.certificate(&tenant, &key).await?;
     Ok(Proof::Certificate.of(([(CONTENT_TYPE, "application/vnd.tercet.certificate")], bytes)))
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct WithdrawSearch {
+    #[serde(default)]
+    source: String,
+    timeout_ms: Option<u64>,
+}
+
+/// An event that will never count.
+#[derive(Debug, Serialize, ToSchema)]
+struct Withdrawn {
+    id: String,
+    source: String,
+    outcome: Outcome,
+}
+
+/// Withdraws a waiting event, and succeeds once it is rejected.
+#[utoipa::path(
+    post, path = "/v1/tenants/{tenant}/events/{id}/withdrawal",
+    params(WithdrawSearch),
+    responses((status = 200, body = Withdrawn)),
+)]
+async fn withdraw(
+    State(cluster): State<Arc<Cluster>>,
+    Params((tenant, id)): Params<(TenantId, String)>,
+    Search(WithdrawSearch { source, timeout_ms }): Search<WithdrawSearch>,
+) -> Result<Response, Failure> {
+    let key = EventKey::new(&source, &id)?;
+    if !cluster.client.withdraw(&cluster.signer(&tenant)?, &key, request::wait(timeout_ms, cluster.timeout)).await? {
+        let detail = format!("{key} is withdrawn, but not rejected yet, so it may still become FINAL; send this again");
+        return Err(Failure::new(Code::OutcomeUnknown, detail));
+    }
+    Ok(Proof::Quorum.json(Withdrawn { id, source, outcome: Outcome::Rejected }))
 }

@@ -15,11 +15,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet::audit_log::Resumed;
 use tercet::client::Route;
-use tercet::feed::{Feed, FeedCursor, Filter, MAX_PAGE, Start};
+use tercet::feed::{Feed, FeedCursor, FeedPage, Filter, MAX_PAGE, Start};
 use tercet::http::Call;
 use tercet_api::audit_log::{Cursor, RESUME_FROM};
+use tercet_api::erasure::AuditLogListing;
 use tercet_core::ids::TenantId;
 use tercet_core::rejection::Code;
+use utoipa::{IntoParams, OpenApi};
 
 /// The page size of the audit log if the request sets no limit.
 const DEFAULT_LOG_PAGE: usize = 100;
@@ -49,14 +51,21 @@ impl Readers {
     }
 }
 
+#[derive(OpenApi)]
+#[openapi(paths(feed, log))]
+pub struct Described;
+
 pub fn routes() -> Router<Arc<Cluster>> {
     Router::new().route("/v1/tenants/{tenant}/feed", get(feed)).route("/v1/tenants/{tenant}/audit/log", get(log))
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct FeedSearch {
+    /// The cursor to resume at, or `now`.
     #[serde(default)]
+    #[param(value_type = Option<String>)]
     after: Start,
     limit: Option<usize>,
     #[serde(rename = "type")]
@@ -64,10 +73,23 @@ struct FeedSearch {
     subject: Option<String>,
     #[serde(default)]
     settled: bool,
+    /// Also return rejections, and erasures of earlier events.
+    #[serde(default)]
+    outcomes: bool,
+    /// Add the confirmers' decisions to each event.
+    #[serde(default)]
+    decisions: bool,
+    /// If there is no further event, wait so long for one: at most 60000.
     #[serde(default)]
     wait_ms: u64,
 }
 
+/// Reads the confirmed events with their payloads, from a cursor on.
+#[utoipa::path(
+    get, path = "/v1/tenants/{tenant}/feed",
+    params(FeedSearch),
+    responses((status = 200, body = FeedPage)),
+)]
 async fn feed(
     State(cluster): State<Arc<Cluster>>,
     Params(tenant): Params<TenantId>,
@@ -78,6 +100,8 @@ async fn feed(
     filter.kind = search.kind;
     filter.subject = search.subject;
     filter.settled = search.settled;
+    filter.outcomes = search.outcomes;
+    filter.decisions = search.decisions;
 
     let after = cluster.client.feed_cursor(&tenant, &filter, search.after).await?;
     let kept = cluster.feeds.take((&tenant, &filter), after);
@@ -87,16 +111,24 @@ async fn feed(
     Ok(Proof::Quorum.json(page))
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 struct LogSearch {
     #[serde(default)]
     from: u64,
+    #[param(value_type = Option<String>)]
     after: Option<Cursor>,
     limit: Option<usize>,
     verify: Option<bool>,
 }
 
+/// Reads a page of the audit log.
+#[utoipa::path(
+    get, path = "/v1/tenants/{tenant}/audit/log",
+    params(LogSearch),
+    responses((status = 200, body = AuditLogListing)),
+)]
 async fn log(
     State(cluster): State<Arc<Cluster>>,
     Params(tenant): Params<TenantId>,

@@ -8,6 +8,7 @@
 #![doc(hidden)]
 
 pub mod adapter;
+mod batch;
 mod cluster;
 mod confirmers;
 mod drain;
@@ -15,6 +16,7 @@ mod error;
 mod events;
 mod feed;
 mod listener;
+mod lookup;
 mod monitoring;
 mod objects;
 mod openapi;

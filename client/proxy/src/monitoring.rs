@@ -10,8 +10,10 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
+use serde::Serialize;
 use std::sync::Arc;
 use tokio::time::Instant;
+use utoipa::{OpenApi, ToSchema};
 
 /// The one route that needs no token, because a liveness probe has none.
 pub const LIVEZ: &str = "/livez";
@@ -44,7 +46,22 @@ impl Metrics {
 }
 
 pub fn livez() -> Router {
-    Router::new().route(LIVEZ, get(async || Json(serde_json::json!({ "status": "ok" }))))
+    Router::new().route(LIVEZ, get(live))
+}
+
+#[derive(OpenApi)]
+#[openapi(paths(live, scrape))]
+pub struct Described;
+
+#[derive(Serialize, ToSchema)]
+struct Alive {
+    status: &'static str,
+}
+
+/// Succeeds whenever the proxy runs.
+#[utoipa::path(get, path = "/livez", responses((status = 200, body = Alive)))]
+async fn live() -> Json<Alive> {
+    Json(Alive { status: "ok" })
 }
 
 async fn measure(State(metrics): State<Arc<Metrics>>, request: Request, next: Next) -> Response {
@@ -57,6 +74,8 @@ async fn measure(State(metrics): State<Arc<Metrics>>, request: Request, next: Ne
     response
 }
 
+/// Returns the proxy's metrics.
+#[utoipa::path(get, path = "/metrics", responses((status = 200, content_type = "application/openmetrics-text", body = String)))]
 async fn scrape(State(metrics): State<Arc<Metrics>>) -> Response {
     let mut text = String::new();
     prometheus_client::encoding::text::encode(&mut text, &metrics.registry).expect("it writes to memory");

@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, Proof};
 use crate::error::Failure;
-use crate::plan::{ATTEMPTS, Mode, Step, Wanted};
+use crate::plan::{ATTEMPTS, Applied, Mode, Step, Wanted};
 use crate::reads::relay;
 use crate::request::{Body, Params, Search};
 use axum::Router;
@@ -13,8 +13,14 @@ use serde::Deserialize;
 use std::sync::Arc;
 use tercet::http::Call;
 use tercet_api::kinds::Spec;
+use tercet_api::objects::Object as StoredObject;
 use tercet_core::declared::ObjectId;
 use tercet_core::rejection::Code;
+use utoipa::{IntoParams, OpenApi, ToSchema};
+
+#[derive(OpenApi)]
+#[openapi(paths(read, put, delete, apply))]
+pub struct Described;
 
 pub fn routes() -> Router<Arc<Cluster>> {
     Router::new()
@@ -22,12 +28,15 @@ pub fn routes() -> Router<Arc<Cluster>> {
         .route("/v1/objects/{kind}/{*name}", get(read).put(put).delete(delete))
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 struct ReadSearch {
     verify: Option<bool>,
 }
 
+/// Reads an object.
+#[utoipa::path(get, path = "/v1/objects/{kind}/{name}", params(ReadSearch), responses((status = 200, body = StoredObject)))]
 async fn read(
     State(cluster): State<Arc<Cluster>>,
     Params((kind, name)): Params<(String, String)>,
@@ -43,7 +52,8 @@ async fn read(
     ))
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 struct ChangeSearch {
     #[serde(default)]
@@ -55,6 +65,13 @@ struct ChangeSearch {
     version: Option<u64>,
 }
 
+/// Creates or updates an object. The body has its fields.
+#[utoipa::path(
+    put, path = "/v1/objects/{kind}/{name}",
+    params(ChangeSearch),
+    request_body = BTreeMap<String, serde_json::Value>,
+    responses((status = 200, body = Applied)),
+)]
 async fn put(
     State(cluster): State<Arc<Cluster>>,
     Params((kind, name)): Params<(String, String)>,
@@ -65,6 +82,12 @@ async fn put(
     change(&cluster, &[wanted], &search).await
 }
 
+/// Deletes an object.
+#[utoipa::path(
+    delete, path = "/v1/objects/{kind}/{name}",
+    params(ChangeSearch),
+    responses((status = 200, body = Applied)),
+)]
 async fn delete(
     State(cluster): State<Arc<Cluster>>,
     Params((kind, name)): Params<(String, String)>,
@@ -79,23 +102,32 @@ async fn delete(
     change(&cluster, &[wanted], &search).await
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Apply {
     objects: Vec<Entry>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, ToSchema)]
+#[schema(as = WantedObject)]
 #[serde(deny_unknown_fields)]
 struct Entry {
     kind: String,
     name: String,
+    #[schema(value_type = Option<BTreeMap<String, serde_json::Value>>)]
     spec: Option<Spec>,
     #[serde(default)]
     delete: bool,
     version: Option<u64>,
 }
 
+/// Changes several objects atomically.
+#[utoipa::path(
+    post, path = "/v1/objects",
+    params(ChangeSearch),
+    request_body = Apply,
+    responses((status = 200, body = Applied)),
+)]
 async fn apply(
     State(cluster): State<Arc<Cluster>>,
     Search(search): Search<ChangeSearch>,

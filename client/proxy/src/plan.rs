@@ -16,6 +16,7 @@ use tercet_core::register::MAX_OPERATIONS;
 use tercet_core::rejection::Code;
 use tercet_core::secrets::SECRET;
 use tercet_core::traffic::{RecordSpec, ZONE};
+use utoipa::ToSchema;
 
 /// How often a change is planned again because somebody else changed one of its objects first.
 pub const ATTEMPTS: usize = 5;
@@ -31,12 +32,15 @@ pub struct Wanted {
 }
 
 /// One object that changes.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = ObjectChange)]
 pub struct Step {
     pub kind: String,
     pub name: String,
     action: &'static str,
+    #[schema(value_type = Option<BTreeMap<String, serde_json::Value>>)]
     before: Option<Spec>,
+    #[schema(value_type = Option<BTreeMap<String, serde_json::Value>>)]
     pub after: Option<Spec>,
     effects: Vec<String>,
     /// Those of the effects that lose data or money.
@@ -47,7 +51,7 @@ pub struct Step {
 }
 
 /// The answer to a change.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub struct Applied {
     changes: Vec<Step>,
     /// True if nothing was sent, because only the plan was asked for.

@@ -1,29 +1,32 @@
 //! Publishes, receives and settles messages. A message of a global-quorum queue is an event, so the library verifies its certificate in
 //! both directions. The other queues carry no signatures.
 
+use crate::batch::{OneOrMany, Results, respond};
 use crate::cluster::{Cluster, Proof, answered};
 use crate::error::Failure;
-use crate::events::{has_member, respond};
+use crate::events::has_member;
 use crate::lock;
 use crate::request::{Body, EventBody, MAX_WAIT, Nothing, Params, Search};
 use axum::Router;
-use axum::extract::{MatchedPath, State};
+use axum::extract::State;
 use axum::http::{HeaderMap, Method};
 use axum::response::Response;
 use axum::routing::post;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet::Unverified;
 use tercet::client::Route;
 use tercet::http::Call;
-use tercet::queues::{Guarantee, MAX_BATCH, Message, Outgoing, Publishing, Queue, QueueName, Receiving, ShownMessage};
-use tercet_api::queues::{Extended, Receive, Redrive, Settle};
+use tercet::queues::{
+    Accepted, Guarantee, MAX_BATCH, Message, Outgoing, Publishing, Purged, Queue, QueueName, Receiving, ShownMessage,
+};
+use tercet_api::queues::{NewMessage, Receive, Redrive, Settle, Settled};
 use tercet_core::canonical;
 use tercet_core::rejection::Code;
 use tokio::time::Instant;
+use utoipa::{IntoParams, OpenApi, ToSchema};
 
 /// How long an opened queue is reused. Opening asks all clouds.
 const REOPEN_AFTER: Duration = Duration::from_secs(10);
@@ -35,13 +38,17 @@ const POLL_PART: Duration = Duration::from_secs(3);
 /// Each open queue, with the time at which it was opened.
 pub type OpenQueues = Mutex<BTreeMap<QueueName, (Instant, Queue)>>;
 
+#[derive(OpenApi)]
+#[openapi(paths(publish, receive, acknowledge, give_back, extend, redrive, purge))]
+pub struct Described;
+
 pub fn routes() -> Router<Arc<Cluster>> {
     Router::new()
         .route("/v1/queues/{tenant}/{queue}/messages", post(publish))
         .route("/v1/queues/{tenant}/{queue}/messages:receive", post(receive))
-        .route("/v1/queues/{tenant}/{queue}/messages:acknowledge", post(settle))
-        .route("/v1/queues/{tenant}/{queue}/messages:give-back", post(settle))
-        .route("/v1/queues/{tenant}/{queue}/messages:extend", post(settle))
+        .route("/v1/queues/{tenant}/{queue}/messages:acknowledge", post(acknowledge))
+        .route("/v1/queues/{tenant}/{queue}/messages:give-back", post(give_back))
+        .route("/v1/queues/{tenant}/{queue}/messages:extend", post(extend))
         .route("/v1/queues/{tenant}/{queue}/messages:redrive", post(redrive))
         .route("/v1/queues/{tenant}/{queue}/messages:purge", post(purge))
 }
@@ -120,12 +127,20 @@ fn proof(queue: &Queue) -> Proof {
     if queue.guarantee() == Guarantee::GlobalQuorum { Proof::Certificate } else { Proof::No }
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 struct PublishSearch {
     copied: Option<bool>,
 }
 
+/// Publishes a message, or an array of them. Each needs an `id`.
+#[utoipa::path(
+    post, path = "/v1/queues/{tenant}/{queue}/messages",
+    params(PublishSearch),
+    request_body = OneOrMany<NewMessage>,
+    responses((status = 200, body = Results<Accepted>)),
+)]
 async fn publish(
     State(cluster): State<Arc<Cluster>>,
     Params(name): Params<QueueName>,
@@ -161,14 +176,24 @@ fn parse(queue: &Queue, text: &str) -> Result<Outgoing, Failure> {
     Ok(queue.read(text)?)
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = ReceivedMessages)]
 struct Received {
     messages: Vec<Message>,
     /// Messages that could not be verified, by id. Those that the queue really holds are delivered again.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     withheld: BTreeMap<String, Failure>,
+    /// Whether the home served the request without a second cloud.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    alone: bool,
 }
 
+/// Receives messages.
+#[utoipa::path(
+    post, path = "/v1/queues/{tenant}/{queue}/messages:receive",
+    request_body = Receive,
+    responses((status = 200, body = Received)),
+)]
 async fn receive(
     State(cluster): State<Arc<Cluster>>,
     Params(name): Params<QueueName>,
@@ -186,17 +211,55 @@ async fn receive(
         cluster.receive_with(&queue, max.unwrap_or(1), wait, lease, &how).await?;
     let id = |message: Unverified<Message>| message.believe("it only labels an error that names the cloud").id;
     let withheld = withheld.into_iter().map(|(message, why)| (id(message), why.into())).collect();
-    Ok(answered(Unverified::new(&cloud, proof(&queue).json(Extended::new(Received { messages, withheld }, alone)))))
+    Ok(answered(Unverified::new(&cloud, proof(&queue).json(Received { messages, withheld, alone }))))
 }
 
-async fn settle(
+/// Ends messages.
+#[utoipa::path(
+    post, path = "/v1/queues/{tenant}/{queue}/messages:acknowledge",
+    request_body = Settle,
+    responses((status = 200, body = Settled)),
+)]
+async fn acknowledge(
     State(cluster): State<Arc<Cluster>>,
-    route: MatchedPath,
     Params(name): Params<QueueName>,
     _: Search<Nothing>,
     body: Body,
 ) -> Result<Response, Failure> {
-    let verb = route.as_str().rsplit('/').next().unwrap_or_default();
+    settle(&cluster, name, "messages:acknowledge", &body).await
+}
+
+/// Returns messages to their queue.
+#[utoipa::path(
+    post, path = "/v1/queues/{tenant}/{queue}/messages:give-back",
+    request_body = Settle,
+    responses((status = 200, body = Settled)),
+)]
+async fn give_back(
+    State(cluster): State<Arc<Cluster>>,
+    Params(name): Params<QueueName>,
+    _: Search<Nothing>,
+    body: Body,
+) -> Result<Response, Failure> {
+    settle(&cluster, name, "messages:give-back", &body).await
+}
+
+/// Extends the visibility timeout of messages.
+#[utoipa::path(
+    post, path = "/v1/queues/{tenant}/{queue}/messages:extend",
+    request_body = Settle,
+    responses((status = 200, body = Settled)),
+)]
+async fn extend(
+    State(cluster): State<Arc<Cluster>>,
+    Params(name): Params<QueueName>,
+    _: Search<Nothing>,
+    body: Body,
+) -> Result<Response, Failure> {
+    settle(&cluster, name, "messages:extend", &body).await
+}
+
+async fn settle(cluster: &Cluster, name: QueueName, verb: &str, body: &Body) -> Result<Response, Failure> {
     let call = Call::new(Method::POST, &["v1", "queues", name.tenant.as_str(), name.queue.as_str(), verb]);
     let (asked, queue) = (body.parse::<Settle>()?, lock(&cluster.queues).get(&name).map(|(_, queue)| queue.clone()));
     let cloud = queue.as_ref().map_or_else(|| cluster.client.one_cloud(&Route::Any), Queue::settling);
@@ -213,6 +276,17 @@ async fn settle(
     Ok(Proof::No.relay(answer?))
 }
 
+#[derive(Serialize, ToSchema)]
+struct Requeued {
+    count: u64,
+}
+
+/// Requeues dead letters.
+#[utoipa::path(
+    post, path = "/v1/queues/{tenant}/{queue}/messages:redrive",
+    request_body = Redrive,
+    responses((status = 200, body = Requeued)),
+)]
 async fn redrive(
     State(cluster): State<Arc<Cluster>>,
     Params(name): Params<QueueName>,
@@ -221,16 +295,23 @@ async fn redrive(
 ) -> Result<Response, Failure> {
     let Redrive { ids } = body.parse()?;
     let count = cluster.queue(&name).await?.requeue(ids).await?;
-    Ok(answered(count.map(|count| Proof::No.json(json!({ "count": count })))))
+    Ok(answered(count.map(|count| Proof::No.json(Requeued { count }))))
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[schema(as = PurgeRequest)]
 #[serde(default, deny_unknown_fields)]
 struct Purge {
     dead: bool,
     confirm: bool,
 }
 
+/// Discards the dead letters, or all other messages.
+#[utoipa::path(
+    post, path = "/v1/queues/{tenant}/{queue}/messages:purge",
+    request_body = Purge,
+    responses((status = 200, body = Purged)),
+)]
 async fn purge(
     State(cluster): State<Arc<Cluster>>,
     Params(name): Params<QueueName>,

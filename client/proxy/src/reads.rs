@@ -16,35 +16,42 @@ use std::sync::Arc;
 use tercet::client::{Patience, Route};
 use tercet::http::{Answer, Call};
 use tercet::{Client, Error, OneCloud, Unverified};
+use tercet_api as api;
 use tercet_api::health::{STALE_HEADER, Stale};
 use tercet_api::objects::Objects;
 use tercet_core::ids::CloudId;
 use tercet_core::quote::shown;
+use utoipa::openapi::path::{OperationBuilder, ParameterBuilder, ParameterIn};
+use utoipa::openapi::{
+    ComponentsBuilder, Content, HttpMethod, OpenApi, OpenApiBuilder, PathItem, PathsBuilder, Ref, ResponseBuilder,
+};
+use utoipa::{PartialSchema, ToSchema};
 
 const EVENTS: &str = "/v1/tenants/{tenant}/events";
 const MESSAGES: &str = "/v1/queues/{tenant}/{queue}/messages";
 
-pub const ROUTES: [&str; 16] = [
-    "/v1/alerts",
-    "/v1/customers/{name}/allowance",
-    "/v1/customers/{name}/invoices/{month}",
-    "/v1/customers/{name}/usage",
-    "/v1/dashboard",
-    "/v1/metering",
-    "/v1/objects",
-    "/v1/queues",
-    "/v1/queues/{tenant}/{queue}",
-    MESSAGES,
-    "/v1/queues/{tenant}/{queue}/messages/{id}",
-    "/v1/services",
-    "/v1/status",
-    EVENTS,
-    "/v1/tenants/{tenant}/services/{name}",
-    "/v1/tenants/{tenant}/services/{name}/compliance",
+/// The routes that are passed on to one cloud, each with the type of its answer.
+const ROUTES: [(&str, Describe); 16] = [
+    ("/v1/alerts", relayed::<api::alerts::Alerts>),
+    ("/v1/customers/{name}/allowance", relayed::<api::metering::Allowance>),
+    ("/v1/customers/{name}/invoices/{month}", relayed::<api::billing::InvoiceView>),
+    ("/v1/customers/{name}/usage", relayed::<api::billing::UsageReport>),
+    ("/v1/dashboard", relayed::<api::dashboard::Dashboard>),
+    ("/v1/metering", relayed::<api::metering::Metering>),
+    ("/v1/objects", relayed::<Objects>),
+    ("/v1/queues", relayed::<api::queues::Queues>),
+    ("/v1/queues/{tenant}/{queue}", relayed::<api::queues::QueueStats>),
+    (MESSAGES, relayed::<api::queues::Messages>),
+    ("/v1/queues/{tenant}/{queue}/messages/{id}", relayed::<api::queues::Message>),
+    ("/v1/services", relayed::<api::services::ServiceList>),
+    ("/v1/status", relayed::<api::status::StatusWithReplaced>),
+    (EVENTS, relayed::<api::events::EventListing>),
+    ("/v1/tenants/{tenant}/services/{name}", relayed::<api::services::ServiceDetails>),
+    ("/v1/tenants/{tenant}/services/{name}/compliance", relayed::<api::services::Compliance>),
 ];
 /// The query parameters of those routes.
-const PARAMETERS: [&str; 10] =
-    ["after", "deleted", "from", "kind", "level", "limit", "month", "revision", "running", "stage"];
+const PARAMETERS: [&str; 11] =
+    ["after", "decisions", "deleted", "from", "kind", "level", "limit", "month", "revision", "running", "stage"];
 
 tokio::task_local! {
     /// Why the answer that this task just got may be stale.
@@ -59,7 +66,34 @@ pub fn watch_for_stale(client: &Client) {
 }
 
 pub fn routes() -> Router<Arc<Cluster>> {
-    ROUTES.into_iter().fold(Router::new(), |router, path| router.route(path, get(read)))
+    ROUTES.into_iter().fold(Router::new(), |router, (path, _)| router.route(path, get(read)))
+}
+
+type Describe = fn(&str) -> OpenApi;
+
+pub fn described() -> impl Iterator<Item = OpenApi> {
+    ROUTES.into_iter().map(|(path, describe)| describe(path))
+}
+
+fn relayed<T: ToSchema>(path: &str) -> OpenApi {
+    let mut schemas = vec![(T::name().into_owned(), T::schema())];
+    T::schemas(&mut schemas);
+
+    let names = PARAMETERS.into_iter().chain((path == "/v1/objects").then_some("verify"));
+    let parameters = names
+        .map(|name| ParameterBuilder::new().name(name).parameter_in(ParameterIn::Query).schema(Some(String::schema())));
+    let answer =
+        ResponseBuilder::new().content("application/json", Content::new(Some(Ref::from_schema_name(T::name()))));
+    let operation = OperationBuilder::new()
+        .summary(Some("Reads what a node answers at this path. The nodes' /openapi.json says which parameters apply."))
+        .response("200", answer);
+    let operation = parameters.fold(operation, OperationBuilder::parameter);
+
+    let paths = PathsBuilder::new().path(path, PathItem::new(HttpMethod::Get, operation));
+    OpenApiBuilder::new()
+        .paths(paths)
+        .components(Some(ComponentsBuilder::new().schemas_from_iter(schemas).build()))
+        .build()
 }
 
 async fn read(

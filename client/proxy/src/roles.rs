@@ -17,18 +17,19 @@ use axum::response::Response;
 use axum::routing::{get, post};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet::http::Call;
 use tercet::leases::{Candidate, Held, RoleState, Waiting, boottime, candidate_name};
 use tercet::{loopback, tell};
+use tercet_api::agents::LeaderAnswer;
 use tercet_core::ids::{HolderId, LeaseId, TenantId};
 use tercet_core::leases::{ABANDONED, Grant};
 use tercet_core::rejection::Code;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
+use utoipa::{IntoParams, OpenApi, ToSchema};
 
 /// The most roles that one proxy holds.
 pub const MAX_SESSIONS: usize = 1024;
@@ -65,7 +66,7 @@ struct Session {
 }
 
 /// The answer to `acquire` and `renew`.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Tenure {
     session: String,
@@ -74,6 +75,12 @@ pub struct Tenure {
     lease_ms: u64,
     /// The clouds' signed votes, for a resource that verifies them itself.
     grant: String,
+}
+
+#[derive(Serialize, ToSchema)]
+pub struct Released {
+    /// Whether the session held the role.
+    pub released: bool,
 }
 
 impl Tenure {
@@ -87,6 +94,10 @@ impl Tenure {
         }
     }
 }
+
+#[derive(OpenApi)]
+#[openapi(paths(leader, watch, acquire, renew, release))]
+pub struct Described;
 
 pub fn routes(roles: &Arc<Roles>) -> Router<Arc<Cluster>> {
     Router::new()
@@ -124,6 +135,8 @@ impl Session {
     }
 }
 
+/// Tells who leads, as one cloud knows it.
+#[utoipa::path(get, path = "/v1/tenants/{tenant}/roles/{name}", responses((status = 200, body = LeaderAnswer)))]
 async fn leader(
     State(roles): State<Arc<Roles>>,
     Params((tenant, name)): Params<Role>,
@@ -132,7 +145,8 @@ async fn leader(
     relay(&roles.cluster, &Call::get(&["federation", "leader"]).query("tenant", tenant).query("lease", name)).await
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct WatchSearch {
     /// From the last answer; 0 if nobody led. Without it, the answer comes at once.
@@ -140,7 +154,26 @@ struct WatchSearch {
     wait_ms: Option<u64>,
 }
 
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+struct Watched {
+    /// `held`, `free` or `starting`.
+    state: &'static str,
+    #[schema(value_type = Option<String>)]
+    leader: Option<HolderId>,
+    fencing_token: u64,
+    changed: bool,
+    lease_ms: u64,
+}
+
+/// Waits until another holder leads, or nobody.
+///
 /// Answers once a quorum of clouds names another holder than the program knows of, or none, or when the time is up.
+#[utoipa::path(
+    get, path = "/v1/tenants/{tenant}/roles/{name}/watch",
+    params(WatchSearch),
+    responses((status = 200, body = Watched)),
+)]
 async fn watch(
     State(roles): State<Arc<Roles>>,
     Params((tenant, name)): Params<Role>,
@@ -160,10 +193,8 @@ async fn watch(
                 };
                 let changed = search.fencing_token != Some(token);
                 if is_late || changed {
-                    return Ok(Proof::Quorum.json(json!({
-                        "state": state, "leader": leader, "fencingToken": token, "changed": changed,
-                        "leaseMs": lease.as_millis() as u64,
-                    })));
+                    let lease_ms = lease.as_millis() as u64;
+                    return Ok(Proof::Quorum.json(Watched { state, leader, fencing_token: token, changed, lease_ms }));
                 }
             }
             Err(tercet::Error::NoQuorum(_)) if !is_late && search.fencing_token.is_some() => {}
@@ -173,10 +204,11 @@ async fn watch(
     }
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Acquire {
     #[serde(deserialize_with = "host_name")]
+    #[schema(value_type = String)]
     candidate: HolderId,
     wait_ms: Option<u64>,
 }
@@ -195,6 +227,12 @@ pub fn not_free(state: RoleState, why: &str) -> Failure {
     }
 }
 
+/// Campaigns for a role.
+#[utoipa::path(
+    post, path = "/v1/tenants/{tenant}/roles/{name}/acquire",
+    request_body = Acquire,
+    responses((status = 200, body = Tenure)),
+)]
 async fn acquire(
     State(roles): State<Arc<Roles>>,
     Params(role): Params<Role>,
@@ -311,12 +349,18 @@ impl Roles {
     }
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct OfSession {
     session: String,
 }
 
+/// Keeps a role.
+#[utoipa::path(
+    post, path = "/v1/tenants/{tenant}/roles/{name}/renew",
+    request_body = OfSession,
+    responses((status = 200, body = Tenure)),
+)]
 async fn renew(
     State(roles): State<Arc<Roles>>,
     Params(role): Params<Role>,
@@ -339,6 +383,12 @@ async fn renew(
     Err(Failure::new(Code::StaleToken, detail))
 }
 
+/// Gives a role up.
+#[utoipa::path(
+    post, path = "/v1/tenants/{tenant}/roles/{name}/release",
+    request_body = OfSession,
+    responses((status = 200, body = Released)),
+)]
 async fn release(
     State(roles): State<Arc<Roles>>,
     Params(role): Params<Role>,
@@ -351,5 +401,5 @@ async fn release(
     if let Some(session) = session {
         session.end("the program released it").release(None).await;
     }
-    Ok(Proof::No.json(json!({ "released": was_held })))
+    Ok(Proof::No.json(Released { released: was_held }))
 }

@@ -9,8 +9,8 @@ use crate::request::{buffer, discard};
 use crate::roles::Roles;
 use crate::sessions::Sessions;
 use crate::{
-    confirmers, events, feed, monitoring, objects, openapi, provision, queues, reads, roles, sessions, statuses, usage,
-    values,
+    confirmers, events, feed, lookup, monitoring, objects, openapi, provision, queues, reads, roles, sessions,
+    statuses, usage, values,
 };
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request, State};
@@ -101,6 +101,7 @@ impl Proxy {
         let router = Router::new()
             .merge(events::routes())
             .merge(feed::routes())
+            .merge(lookup::routes())
             .merge(confirmers::routes())
             .merge(objects::routes())
             .merge(provision::routes())

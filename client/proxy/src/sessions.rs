@@ -5,13 +5,12 @@ use crate::cluster::{Cluster, Proof};
 use crate::error::Failure;
 use crate::lock;
 use crate::request::{self, Body, Nothing, Params, Search};
-use crate::roles::{DEFAULT_WAIT, MAX_SESSIONS, Tenure, not_free};
+use crate::roles::{DEFAULT_WAIT, MAX_SESSIONS, Released, Tenure, not_free};
 use axum::Router;
 use axum::extract::State;
 use axum::response::Response;
 use axum::routing::post;
 use serde::Deserialize;
-use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -23,6 +22,7 @@ use tercet_core::leases::{Grant, MIN_DURATION_MS};
 use tercet_core::rejection::Code;
 use tokio::sync::{OwnedMappedMutexGuard, OwnedMutexGuard};
 use tokio::time::{Instant, timeout, timeout_at};
+use utoipa::{OpenApi, ToSchema};
 
 /// How long a refusal waits for its explanation. It is short, because the caller's time may be up already.
 const EXPLAIN_TIMEOUT: Duration = Duration::from_millis(300);
@@ -47,19 +47,25 @@ pub struct Sessions {
     slots: Mutex<BTreeMap<SessionName, Slot>>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, ToSchema)]
+#[schema(as = WantedTenure)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Wanted {
     duration_ms: Option<u64>,
     wait_ms: Option<u64>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, ToSchema)]
+#[schema(as = SessionRelease)]
 #[serde(deny_unknown_fields)]
 struct Release {
     /// The latest grant that the program knows, so that a delayed request cannot end a later one.
     grant: Option<String>,
 }
+
+#[derive(OpenApi)]
+#[openapi(paths(acquire, renew, release))]
+pub struct Described;
 
 pub fn routes(sessions: &Arc<Sessions>) -> Router<Arc<Cluster>> {
     Router::new()
@@ -217,6 +223,12 @@ fn key((tenant, role, candidate): &SessionName) -> String {
     format!("{tenant}.{role}.{candidate}")
 }
 
+/// Renews a named session's role, or campaigns for it.
+#[utoipa::path(
+    post, path = "/v1/tenants/{tenant}/roles/{name}/sessions/{candidate}/acquire",
+    request_body = Wanted,
+    responses((status = 200, body = Tenure)),
+)]
 async fn acquire(
     State(sessions): State<Arc<Sessions>>,
     Params((tenant, role, candidate)): Params<Path>,
@@ -228,6 +240,12 @@ async fn acquire(
     Ok(Proof::Quorum.json(Tenure::new(&candidate, &grant, valid_for, lease)))
 }
 
+/// Renews a named session's role at the clouds.
+#[utoipa::path(
+    post, path = "/v1/tenants/{tenant}/roles/{name}/sessions/{candidate}/renew",
+    request_body = Wanted,
+    responses((status = 200, body = Tenure)),
+)]
 async fn renew(
     State(sessions): State<Arc<Sessions>>,
     Params((tenant, role, candidate)): Params<Path>,
@@ -239,6 +257,12 @@ async fn renew(
     Ok(Proof::Quorum.json(Tenure::new(&candidate, &grant, valid_for, lease)))
 }
 
+/// Gives a named session's role up.
+#[utoipa::path(
+    post, path = "/v1/tenants/{tenant}/roles/{name}/sessions/{candidate}/release",
+    request_body = Release,
+    responses((status = 200, body = Released)),
+)]
 async fn release(
     State(sessions): State<Arc<Sessions>>,
     Params((tenant, role, candidate)): Params<Path>,
@@ -248,5 +272,5 @@ async fn release(
     let Release { grant } = body.parse()?;
     let known = grant.as_deref().map(Grant::from_text).transpose().map_err(Failure::invalid)?;
     let released = sessions.release(&(tenant, role, candidate_name(&candidate)?), known.as_ref()).await?;
-    Ok(Proof::No.json(json!({ "released": released })))
+    Ok(Proof::No.json(Released { released }))
 }

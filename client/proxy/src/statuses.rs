@@ -7,34 +7,41 @@ use axum::Router;
 use axum::extract::State;
 use axum::response::Response;
 use axum::routing::{get, put};
-use serde::Deserialize;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet::Client;
 use tercet::client::Patience;
-use tercet::statuses::{Role, Statuses};
+use tercet::statuses::{Role, StatusList, Statuses};
 use tercet_core::ids::{LeaseId, TenantId};
+use utoipa::{IntoParams, OpenApi, ToSchema};
 
 struct Shared {
     cluster: Arc<Cluster>,
     statuses: Statuses,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Timeout {
     timeout_ms: Option<u64>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
+#[schema(as = NewStatus)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Publish {
+    #[schema(value_type = serde_json::Value)]
     status: Box<RawValue>,
     ttl_ms: u64,
     fencing_token: Option<u64>,
 }
+
+#[derive(OpenApi)]
+#[openapi(paths(list, remove_all, publish, withdraw))]
+pub struct Described;
 
 pub fn routes(cluster: &Arc<Cluster>) -> Router<Arc<Cluster>> {
     let statuses = Statuses::new(Client::clone(&cluster.client), cluster.trust().genesis.fed_id());
@@ -51,6 +58,12 @@ impl Shared {
     }
 }
 
+/// Lists the candidates' statuses.
+#[utoipa::path(
+    get, path = "/v1/tenants/{tenant}/roles/{name}/statuses",
+    params(Timeout),
+    responses((status = 200, body = StatusList)),
+)]
 async fn list(
     State(shared): State<Arc<Shared>>,
     Params(role): Params<Role>,
@@ -59,6 +72,13 @@ async fn list(
     Ok(Proof::Quorum.json(shared.within(&timeout).list(&role).await?))
 }
 
+/// Publishes a status.
+#[utoipa::path(
+    put, path = "/v1/tenants/{tenant}/roles/{name}/statuses/{candidate}",
+    params(Timeout),
+    request_body = Publish,
+    responses((status = 200, body = StatusVersion)),
+)]
 async fn publish(
     State(shared): State<Arc<Shared>>,
     Params((tenant, name, candidate)): Params<(TenantId, LeaseId, String)>,
@@ -70,6 +90,12 @@ async fn publish(
     Ok(written(shared.within(&timeout).publish(&author, &role, &candidate, status.get(), ttl, fencing_token).await?))
 }
 
+/// Withdraws a status.
+#[utoipa::path(
+    delete, path = "/v1/tenants/{tenant}/roles/{name}/statuses/{candidate}",
+    params(Timeout),
+    responses((status = 200, body = StatusVersion)),
+)]
 async fn withdraw(
     State(shared): State<Arc<Shared>>,
     Params((tenant, name, candidate)): Params<(TenantId, LeaseId, String)>,
@@ -78,6 +104,12 @@ async fn withdraw(
     Ok(written(shared.within(&timeout).withdraw(&shared.cluster.author()?, &(tenant, name), &candidate).await?))
 }
 
+/// Removes all statuses.
+#[utoipa::path(
+    delete, path = "/v1/tenants/{tenant}/roles/{name}/statuses",
+    params(Timeout),
+    responses((status = 200, body = StatusVersion)),
+)]
 async fn remove_all(
     State(shared): State<Arc<Shared>>,
     Params(role): Params<Role>,
@@ -86,6 +118,11 @@ async fn remove_all(
     Ok(written(shared.within(&timeout).remove_all(&shared.cluster.author()?, &role).await?))
 }
 
+#[derive(Serialize, ToSchema)]
+struct StatusVersion {
+    version: u64,
+}
+
 fn written(version: u64) -> Response {
-    Proof::Quorum.json(json!({ "version": version }))
+    Proof::Quorum.json(StatusVersion { version })
 }

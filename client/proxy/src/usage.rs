@@ -1,15 +1,17 @@
 //! Reports usage. It is submitted as events, after the meters have read it here: an event cannot be taken back, and a malformed one
 //! would only raise an alert a minute later.
 
+use crate::batch::{OneOrMany, Results};
 use crate::cluster::{AT_ONCE, Cluster, TURN};
 use crate::error::Failure;
-use crate::events::{Event, Parsed, SubmitSearch, submit_body};
+use crate::events::{Event, Parsed, SubmitSearch, Submitted, submit_body};
 use crate::request::{EventBody, Params, Search};
 use axum::Router;
 use axum::extract::State;
 use axum::response::Response;
 use axum::routing::post;
 use futures::stream::{StreamExt, iter};
+use serde::Serialize;
 use serde_json::json;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -22,16 +24,40 @@ use tercet_core::content::Content;
 use tercet_core::ids::{EventKey, TenantId};
 use tercet_core::rejection::Code;
 use tercet_core::time::WallMillis;
+use utoipa::{OpenApi, ToSchema};
 
 /// The source of usage that names none.
 const SOURCE: &str = "/usage";
 /// No file is exported and imported sooner after its usage.
 const LATE_SECS: u64 = 10;
 
+/// A CloudEvent whose `specversion` and `source` may be left out. The `subject` names the customer.
+#[derive(Serialize, ToSchema)]
+struct NewUsage {
+    id: String,
+    subject: String,
+    #[serde(rename = "type")]
+    kind: String,
+    time: String,
+    source: Option<String>,
+    data: Option<serde_json::Value>,
+}
+
+#[derive(OpenApi)]
+#[openapi(paths(report))]
+pub struct Described;
+
 pub fn routes() -> Router<Arc<Cluster>> {
     Router::new().route("/v1/tenants/{tenant}/usage", post(report))
 }
 
+/// Reports usage: one event, or an array of them.
+#[utoipa::path(
+    post, path = "/v1/tenants/{tenant}/usage",
+    params(SubmitSearch),
+    request_body = OneOrMany<NewUsage>,
+    responses((status = 200, body = Results<Submitted>)),
+)]
 async fn report(
     State(cluster): State<Arc<Cluster>>,
     Params(tenant): Params<TenantId>,

@@ -7,14 +7,18 @@ use axum::Router;
 use axum::extract::State;
 use axum::response::Response;
 use axum::routing::get;
-use serde::Deserialize;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tercet::Client;
 use tercet::client::Patience;
-use tercet::values::Write;
+use tercet::values::{StoredValue, Write, Written};
 use tercet_core::ids::TenantId;
 use tercet_core::rejection::Code;
+use utoipa::{IntoParams, OpenApi, ToSchema};
+
+#[derive(OpenApi)]
+#[openapi(paths(list, read, put, delete))]
+pub struct Described;
 
 pub fn routes() -> Router<Arc<Cluster>> {
     Router::new()
@@ -22,7 +26,8 @@ pub fn routes() -> Router<Arc<Cluster>> {
         .route("/v1/tenants/{tenant}/values/{*name}", get(read).put(put).delete(delete))
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct ListSearch {
     #[serde(default)]
@@ -30,20 +35,23 @@ struct ListSearch {
     timeout_ms: Option<u64>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct TimeSearch {
     timeout_ms: Option<u64>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct DeleteSearch {
     version: Option<u64>,
     timeout_ms: Option<u64>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
+#[schema(as = NewValue)]
 #[serde(deny_unknown_fields)]
 struct Put {
     text: String,
@@ -52,15 +60,32 @@ struct Put {
     force: bool,
 }
 
+#[derive(Serialize, ToSchema)]
+struct ValueList {
+    values: Vec<StoredValue>,
+}
+
+/// Reads the values under a prefix.
+#[utoipa::path(
+    get, path = "/v1/tenants/{tenant}/values",
+    params(ListSearch),
+    responses((status = 200, body = ValueList)),
+)]
 async fn list(
     State(cluster): State<Arc<Cluster>>,
     Params(tenant): Params<TenantId>,
     Search(search): Search<ListSearch>,
 ) -> Result<Response, Failure> {
     let values = client(&cluster, search.timeout_ms).values(&tenant, &search.prefix).await?;
-    Ok(Proof::Quorum.json(json!({ "values": values })))
+    Ok(Proof::Quorum.json(ValueList { values }))
 }
 
+/// Reads a value.
+#[utoipa::path(
+    get, path = "/v1/tenants/{tenant}/values/{name}",
+    params(TimeSearch),
+    responses((status = 200, body = StoredValue)),
+)]
 async fn read(
     State(cluster): State<Arc<Cluster>>,
     Params((tenant, name)): Params<(TenantId, String)>,
@@ -71,6 +96,13 @@ async fn read(
     Ok(Proof::Quorum.json(value.ok_or_else(absent)?))
 }
 
+/// Writes a value.
+#[utoipa::path(
+    put, path = "/v1/tenants/{tenant}/values/{name}",
+    params(TimeSearch),
+    request_body = Put,
+    responses((status = 200, body = Written)),
+)]
 async fn put(
     State(cluster): State<Arc<Cluster>>,
     Params((tenant, name)): Params<(TenantId, String)>,
@@ -82,6 +114,12 @@ async fn put(
     submit(&cluster, if force { write.forced() } else { write }, version, search.timeout_ms).await
 }
 
+/// Deletes a value.
+#[utoipa::path(
+    delete, path = "/v1/tenants/{tenant}/values/{name}",
+    params(DeleteSearch),
+    responses((status = 200, body = Written)),
+)]
 async fn delete(
     State(cluster): State<Arc<Cluster>>,
     Params((tenant, name)): Params<(TenantId, String)>,

@@ -25,7 +25,10 @@ use tercet_api::audit_log::{Cursor, RESUME_FROM};
 pub use tercet_api::content::EventContent;
 use tercet_api::erasure::ErasureOrder;
 pub use tercet_api::feed::MAX_PAGE;
-use tercet_api::feed::{ContentsAnswer, ContentsRequest, IndexPage, MAX_CONTENTS_BYTES};
+use tercet_api::feed::{
+    ContentsAnswer, ContentsRequest, DecisionsAtPositions, ErasureNotice, IndexPage, MAX_CONTENTS_BYTES,
+};
+use tercet_core::confirmers::Decision;
 use tercet_core::ids::{CloudId, Hash, TenantId};
 use tercet_core::rejection::Code;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -51,38 +54,72 @@ pub struct Filter {
     pub subject: Option<String>,
     /// Wait until every cloud has seen a cut, so that no lying cloud can roll it back.
     pub settled: bool,
+    /// Also return rejected events, and erasures of events that were returned earlier. Check each [`FeedEvent::outcome`].
+    pub outcomes: bool,
+    /// Add the confirmers' decisions to each event.
+    pub decisions: bool,
+}
+
+/// What has become of an event of the feed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum FeedOutcome {
+    /// It is FINAL.
+    Confirmed,
+    /// Its confirmers have rejected it. It must not be booked.
+    Rejected,
+    /// The event at this position is erased, or about to be.
+    Erased,
 }
 
 /// An event of the feed. It has either a content or an erasure.
 #[derive(Debug, Clone, Serialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct FeedEvent {
     /// Its position in the audit log. Positions do not ascend within a cut.
     pub position: u64,
-    /// The content that a quorum has confirmed.
+    /// It is present if the filter asks for all outcomes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outcome: Option<FeedOutcome>,
+    /// The content that a quorum has confirmed, or that was rejected.
     #[serde(flatten)]
+    #[cfg_attr(feature = "schemas", schema(value_type = tercet_api::schemas::OptionalContent, inline))]
     pub content: Option<EventContent>,
     /// The hash of that content.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<tercet_api::schemas::HashHex>))]
     pub content_hash: Option<Hash>,
     /// Why the content is gone.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub erased: Option<ErasureOrder>,
+    /// Whether the tenant's events at all lower positions are erased too, as by its retention.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub and_earlier: bool,
+    /// The confirmers' decisions that a quorum of clouds has now, if the filter asks for them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<Vec<tercet_api::schemas::ConfirmerDecision>>))]
+    pub decisions: Option<Vec<Decision>>,
     /// Not every cloud has seen its cut yet.
     pub provisional: bool,
     /// Where to resume once this event is processed.
+    #[cfg_attr(feature = "schemas", schema(value_type = String))]
     pub cursor: FeedCursor,
 }
 
 /// The next events of a feed.
 #[derive(Debug, Clone, Serialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct FeedPage {
     /// It may be empty although more follow.
     pub events: Vec<FeedEvent>,
     /// Where to resume once all of them are processed. It also passes the events that the filter leaves out.
+    #[cfg_attr(feature = "schemas", schema(value_type = String))]
     pub cursor: FeedCursor,
     /// Whether the log may have further events already.
     pub has_more: bool,
@@ -111,6 +148,7 @@ struct Index {
     ready_to: Cursor,
     /// The events of a cut whose end has not been read yet, and the place up to which it has.
     partial: Vec<Item>,
+    notices: Vec<ErasureNotice>,
     read_to: Cursor,
     has_more: bool,
     /// The events of whole cuts that the filter has left out since the last page was returned.
@@ -152,7 +190,8 @@ impl Client {
 }
 
 fn index_call(tenant: &TenantId, filter: &Filter) -> Call {
-    Call::get(&["v1", "tenants", tenant.as_str(), "audit", "index"]).query("settled", filter.settled)
+    let call = Call::get(&["v1", "tenants", tenant.as_str(), "audit", "index"]).query("settled", filter.settled);
+    call.query_if("outcomes", filter.outcomes.then_some(true))
 }
 
 /// The cursor at which to go on, if the error says that a feed has gone back. Some events then come a second time.
@@ -291,10 +330,15 @@ impl Feed {
         let mut items = items.into_iter().peekable();
 
         let index = &mut self.index;
+        index.notices.extend(&page.notices);
         for end in &page.cuts {
             index.partial.extend(std::iter::from_fn(|| items.next_if(|item| item.position < end.cursor.position)));
             let from = if self.cursor.start == index.ready_to { self.cursor } else { index.ready_to.into() };
-            let items = std::mem::take(&mut index.partial);
+            let mut items = std::mem::take(&mut index.partial);
+            let due = index.notices.partition_point(|notice| notice.at < end.cursor.position);
+            items.extend(index.notices.drain(..due).map(|notice| Item::notice(&notice)));
+            items.sort_by_key(|item| item.position);
+            items.dedup_by_key(|item| item.position);
             let plan = |from| order::plan(&items, from, end).map_err(|back| gone_back(back.resume, back.why));
 
             // The whole cut is kept, so that readers at different places in it hold the same list.
@@ -320,24 +364,48 @@ impl Feed {
             if bytes >= MAX_CONTENTS_BYTES {
                 break;
             }
-            if let What::Live { hash, bytes: size } = planned.what {
+            if let What::Live { hash, bytes: size, .. } = planned.what {
                 wanted.push((planned.position, hash));
                 bytes += size;
             }
             count += 1;
         }
         let mut contents = self.contents(&wanted).await?.into_iter();
+        let mut decisions = self.decisions(&wanted).await?.into_iter();
 
-        let index = &mut self.index;
-        let events = std::iter::from_fn(|| index.ready.pop()).take(count).map(
-            |Planned { position, what, provisional, cursor }| {
-                let (content, content_hash, erased) = match what {
-                    What::Live { hash, .. } => (contents.next(), Some(hash), None),
-                    What::Erased(order) => (None, None, Some(order)),
-                };
-                FeedEvent { position, content, content_hash, erased, provisional, cursor }
-            },
-        );
+        let (index, all_outcomes) = (&mut self.index, self.filter.outcomes);
+        let events = std::iter::from_fn(|| index.ready.pop()).take(count).map(|planned| {
+            let Planned { position, what, provisional, cursor } = planned;
+            let outcome = all_outcomes.then_some(FeedOutcome::Erased);
+            let erased = FeedEvent {
+                position,
+                outcome,
+                content: None,
+                content_hash: None,
+                erased: None,
+                and_earlier: false,
+                decisions: None,
+                provisional,
+                cursor,
+            };
+            match what {
+                What::Erased(order) => FeedEvent { erased: Some(order), ..erased },
+                What::Notice(it) => {
+                    FeedEvent { position: it.position, erased: Some(it.erased), and_earlier: it.and_earlier, ..erased }
+                }
+                What::Live { hash, is_rejected, .. } => FeedEvent {
+                    outcome: outcome.and(Some(if is_rejected {
+                        FeedOutcome::Rejected
+                    } else {
+                        FeedOutcome::Confirmed
+                    })),
+                    content: contents.next(),
+                    content_hash: Some(hash),
+                    decisions: decisions.next(),
+                    ..erased
+                },
+            }
+        });
         let events = Vec::from_iter(events);
 
         if let Some(last) = events.last() {
@@ -350,14 +418,28 @@ impl Feed {
         Ok(FeedPage { events, cursor: self.cursor, has_more: index.has_more || !index.ready.is_empty() })
     }
 
+    fn call_about(&self, wanted: &[(u64, Hash)], route: &str) -> Call {
+        let request = ContentsRequest { positions: wanted.iter().map(|(position, _)| *position).collect() };
+        Call::new(Method::POST, &["v1", "tenants", self.tenant.as_str(), "audit", route]).json(&request)
+    }
+
+    /// The decisions on these events, if the filter asks for them. One cloud alone could hide a dissent.
+    async fn decisions(&self, wanted: &[(u64, Hash)]) -> Result<Vec<Vec<Decision>>, Error> {
+        if wanted.is_empty() || !self.filter.decisions {
+            return Ok(Vec::new());
+        }
+        let call = &self.call_about(wanted, "decisions");
+        let read = |cloud: OneCloud| async move { cloud.json::<DecisionsAtPositions>(call).await };
+        let whole = |it: &DecisionsAtPositions| (it.decisions.len() == wanted.len()).then(|| it.decisions.clone());
+        Ok(self.client.quorum_by("the decisions on the feed's events", read, whole).await?.0.into_inner())
+    }
+
     /// The contents with these positions and hashes, from whichever cloud has them all.
     async fn contents(&mut self, wanted: &[(u64, Hash)]) -> Result<Vec<EventContent>, Error> {
         if wanted.is_empty() {
             return Ok(Vec::new());
         }
-        let request = ContentsRequest { positions: wanted.iter().map(|(position, _)| *position).collect() };
-        let call =
-            Call::new(Method::POST, &["v1", "tenants", self.tenant.as_str(), "audit", "contents"]).json(&request);
+        let call = self.call_about(wanted, "contents");
 
         let read = async |cloud: OneCloud| {
             let answer = cloud.first_answer(&call, |answer| answer.json::<ContentsAnswer>()).await?;

@@ -4,5 +4,6 @@ pub(crate) mod anchors;
 pub mod audit_log;
 pub mod consistency;
 pub mod feed;
+pub mod period;
 pub mod rehash;
 pub(crate) mod snapshots;

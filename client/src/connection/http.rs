@@ -157,7 +157,7 @@ impl Call {
 
     /// Like `query`, but omits a missing value.
     #[must_use]
-    pub(crate) fn query_if(self, name: &'static str, value: Option<impl ToString>) -> Self {
+    pub fn query_if(self, name: &'static str, value: Option<impl ToString>) -> Self {
         value.into_iter().fold(self, |call, value| call.query(name, value))
     }
 

@@ -55,12 +55,15 @@ struct Shared {
 
 /// A verified status.
 #[derive(Debug, Clone, serde::Serialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "schemas", schema(as = CandidateStatus))]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Status {
     /// The name under which it was published.
     pub candidate: String,
     /// The JSON, as it was published.
+    #[cfg_attr(feature = "schemas", schema(value_type = serde_json::Value))]
     pub status: Box<RawValue>,
     /// A number that grows with each status of this candidate.
     pub version: u64,
@@ -72,6 +75,8 @@ pub struct Status {
 
 /// The statuses of a role.
 #[derive(Debug, Clone, serde::Serialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "schemas", schema(as = CandidateStatuses))]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct StatusList {

@@ -42,6 +42,8 @@ pub struct Write {
 
 /// The result of a [`Write`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "schemas", schema(as = WrittenValue))]
 #[non_exhaustive]
 pub struct Written {
     /// The value's name, without the tenant.

@@ -5,11 +5,11 @@
 
 use super::events::event_call;
 use super::exports::Proof;
-use crate::connection::client::{Client, Route};
+use crate::connection::client::{Client, Patience, Route};
 use crate::connection::error::{Error, problem};
 use crate::connection::http::{Answer, Call};
 use crate::connection::one_cloud::{OneCloud, Reply, ReplyError};
-use crate::register::objects::{Author, parse_spec};
+use crate::register::objects::{Author, parse_spec, waiting};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use futures::{StreamExt, stream};
 use reqwest::Method;
@@ -17,6 +17,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 pub use tercet_api::confirmers::{Confirmation, EventAnswer, MAX_WAITING_PAGE, describe};
 use tercet_api::confirmers::{DecisionsAnswer, DecisionsRequest, MAX_CORRECTIONS, Related, WaitingEvents};
 use tercet_api::content::EventContent;
@@ -32,10 +33,13 @@ use tercet_core::content::Content;
 use tercet_core::declared::ObjectId;
 use tercet_core::events::Level;
 use tercet_core::ids::{CloudId, EventKey, FedId, Hash, Tag, TenantId};
+use tercet_core::index::Obsolete;
 use tercet_core::quote::{Command, shown};
 use tercet_core::rejection::Code;
 use tercet_core::signature::PublicKey;
 use tercet_core::tenants::TenantSpec;
+use tercet_core::time::WallMillis;
+use tercet_core::withdrawal;
 use tokio::sync::OnceCell;
 
 /// The versions of a tenant that are searched for a key that signed a waiting event, and was removed since.
@@ -44,40 +48,54 @@ const TENANT_VERSIONS: usize = 100;
 const UNSIGNED_AT_ONCE: usize = 16;
 /// The most decisions on one waiting event that are checked. An honest cloud shows a few.
 const MAX_RELATED_DECISIONS: usize = 16;
+/// How far the clock of a cloud that calls an event expired may be ahead of this machine's.
+const CLOCK_LEAD_MS: u64 = 300_000;
 
 /// An event that its tenant has submitted. As JSON, it is what `tercet event review` gives to a program.
 #[derive(Debug, Clone, Serialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct WaitingEvent {
     /// The tenant that owns the event.
+    #[cfg_attr(feature = "schemas", schema(value_type = tercet_api::schemas::Name))]
     pub tenant: TenantId,
     /// The event's source and id.
     #[serde(flatten)]
+    #[cfg_attr(feature = "schemas", schema(value_type = tercet_api::schemas::Key))]
     pub key: EventKey,
     /// The CloudEvents attributes other than id and source.
     pub attributes: BTreeMap<String, String>,
     /// The payload's media type.
     pub content_type: String,
     /// A JSON payload.
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<serde_json::Value>))]
     pub payload: Option<Box<RawValue>>,
     /// Any other payload.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub payload_base64: Option<String>,
     /// The earlier event that this one supersedes.
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<tercet_api::schemas::Key>))]
     pub supersedes: Option<EventKey>,
     /// The hash of all the fields above.
+    #[cfg_attr(feature = "schemas", schema(value_type = tercet_api::schemas::HashHex))]
     pub content_hash: Hash,
     /// The event's name in the logs. It is the cloud's word, like `created_at`.
+    #[cfg_attr(feature = "schemas", schema(value_type = tercet_api::schemas::HashHex))]
     pub tag: Tag,
     /// When the first cloud accepted the event, in RFC 3339.
     pub created_at: String,
     /// The other confirmers' decisions on this content. Their signatures are checked, but whose key made them is the cloud's word.
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<tercet_api::schemas::ConfirmerDecision>))]
     pub decisions: Vec<Decision>,
-    /// The events that supersede this one, which the tenant has signed and nobody has finally rejected. Confirming both counts twice.
+    /// The events that supersede this one, which the tenant has signed and nobody has finally rejected.
     pub superseded_by: Vec<EventContent>,
+    /// Why the event can only be rejected: it is superseded, withdrawn or past its deadline.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub must_reject: Option<String>,
     /// Whether the event is FINAL already, and waits only because it has no certificate: one of its voters was replaced. It is the cloud's word.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<bool>))]
     pub lacks_certificate: bool,
 }
 
@@ -116,10 +134,9 @@ impl WaitingEvent {
         String::from_utf8(BASE64_STANDARD.decode(self.payload_base64.as_ref()?).ok()?).ok()
     }
 
-    /// Says which events supersede this one, if any do.
-    pub fn superseded(&self) -> Option<String> {
-        let ids = Vec::from_iter(self.superseded_by.iter().map(|correction| shown(&correction.id).to_string()));
-        (!ids.is_empty()).then(|| format!("superseded by {}", ids.join(", ")))
+    /// The rejection of an event that can only be rejected.
+    pub fn forced_choice(&self) -> Option<Choice> {
+        self.must_reject.as_ref().map(|why| self.choice(Verdict::Reject, why))
     }
 
     /// Says why an event that the cloud calls FINAL waits.
@@ -177,7 +194,12 @@ impl Reviewer {
 
     /// Reads the events that wait for this cloud's decision, from a position on. The first is 0.
     pub async fn waiting(&self, after: u64, limit: usize) -> Result<WaitingPage, Error> {
-        let WaitingEvents { events, related, next, has_more, .. } = self.page(after, limit).await?;
+        self.waiting_within(after, limit, Duration::ZERO).await
+    }
+
+    /// Like [`Self::waiting`], but if there is none, the cloud waits so long for news.
+    pub async fn waiting_within(&self, after: u64, limit: usize, wait: Duration) -> Result<WaitingPage, Error> {
+        let WaitingEvents { events, related, next, has_more, .. } = self.page_within(after, limit, wait).await?;
         if has_more && next <= after {
             return Err(Error::protocol(self.cloud.first(), "its list of waiting events does not advance"));
         }
@@ -274,8 +296,16 @@ impl Reviewer {
     }
 
     async fn page(&self, after: u64, limit: usize) -> Result<WaitingEvents, Error> {
+        self.page_within(after, limit, Duration::ZERO).await
+    }
+
+    async fn page_within(&self, after: u64, limit: usize, wait: Duration) -> Result<WaitingEvents, Error> {
         let call = Call::get(&["v1", "tenants", self.tenant.as_str(), "waiting"]).query("after", after);
-        let page = self.cloud.json(&call.query("limit", limit.min(MAX_WAITING_PAGE))).await?;
+        let call = call.query("limit", limit.min(MAX_WAITING_PAGE));
+        let call = if wait.is_zero() { call } else { waiting(call, wait) };
+        let patience = self.cloud.client().patience();
+        let patience = Patience { total: patience.total.map(|total| total + 2 * wait), ..patience };
+        let page = self.cloud.with_patience(patience).json(&call).await?;
         Ok(page
             .believe("each event is checked against the tenant's signature; the rest affects only this cloud's votes"))
     }
@@ -318,15 +348,29 @@ impl Reviewer {
         }
 
         // Without these checks, the cloud could make its confirmer reject any event, by inventing a correction or a rejection.
-        let mut superseded_by = Vec::new();
+        let (mut superseded_by, mut obsolete) = (Vec::new(), None);
         for correction in related.superseded_by.iter().take(MAX_CORRECTIONS) {
             let is_about = |it: &Content| it.tenant == self.tenant && it.supersedes.as_ref() == Some(&content.key);
             if let Some(correcting) = content_of(correction).filter(is_about)
                 && self.is_signed(correction, keys).await?
             {
                 superseded_by.push(EventContent::from(&correcting));
+                obsolete.get_or_insert(Obsolete::Superseded(Some(correcting.key)));
             }
         }
+        let withdraws = |it: &&Envelope| content_of(it) == Some(withdrawal::content(&self.tenant, &tag));
+        if let Some(withdrawal) = related.withdrawal.as_ref().filter(withdraws)
+            && self.is_signed(withdrawal, keys).await?
+        {
+            obsolete.get_or_insert(Obsolete::Withdrawn);
+        }
+        let expired = Obsolete::expired(&content, WallMillis(crate::clock::now().0 + CLOCK_LEAD_MS));
+        let obsolete = obsolete.or(expired.filter(|_| related.expired));
+
+        // A renewed cloud has to repeat the decision that it has stored, and a FINAL event counts anyway.
+        let is_stored = related.decisions.iter().any(|it| it.decision.cloud == *self.cloud.first());
+        let must_reject = obsolete.filter(|_| event.level == Level::Pending && !is_stored).map(|why| why.to_string());
+
         let is_valid = |signed: &SignedDecision| {
             signed.decision.content_hash == envelope.content_hash && signed.verify(&self.fed, &self.tenant).is_ok()
         };
@@ -346,6 +390,7 @@ impl Reviewer {
             created_at: envelope.created_at.clone(),
             decisions: decisions.map(|signed| signed.decision).collect(),
             superseded_by,
+            must_reject,
             lacks_certificate: false,
         }))
     }

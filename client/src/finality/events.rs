@@ -391,10 +391,21 @@ impl OneCloud {
         events: &[(&EventKey, &Hash)],
         wait: Option<(Wait, Duration)>,
     ) -> Reply<LevelsAnswer> {
-        let question = |(key, content): &(&EventKey, &Hash)| LevelQuestion {
+        self.ask_levels(tenant, &Vec::from_iter(events.iter().map(|(key, content)| (*key, Some(**content)))), wait)
+            .await
+    }
+
+    /// The same for contents, or for whole events.
+    pub(crate) async fn ask_levels(
+        &self,
+        tenant: &TenantId,
+        events: &[(&EventKey, Option<Hash>)],
+        wait: Option<(Wait, Duration)>,
+    ) -> Reply<LevelsAnswer> {
+        let question = |(key, content): &(&EventKey, Option<Hash>)| LevelQuestion {
             source: key.source().to_owned(),
             id: key.id().to_owned(),
-            content_hash: Some(**content),
+            content_hash: *content,
         };
         let call = Call::new(Method::POST, &["v1", "tenants", tenant.as_str(), "events", "levels"])
             .json(&LevelsRequest { events: events.iter().map(question).collect() });

@@ -26,11 +26,13 @@ pub struct Quarantine {
     rejections: Vec<(CloudId, Option<Decision>)>,
 }
 
+/// A cloud's vote against an event, as an error shows it.
 #[derive(Serialize)]
-struct Shown<'a> {
-    cloud: &'a CloudId,
-    account: Option<&'a str>,
-    reason: &'a str,
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+pub struct RejectedAt {
+    cloud: String,
+    account: Option<String>,
+    reason: String,
 }
 
 impl Quarantine {
@@ -90,16 +92,15 @@ impl Quarantine {
             None => format!("it was rejected at {cloud}"),
         });
         let what = match self.is_rejected() {
-            true => format!("was rejected ({})", Vec::from_iter(said).join("; ")),
-            false => "has different contents at the clouds".into(),
+            true => format!("was rejected ({}). It", Vec::from_iter(said).join("; ")),
+            false => "has different contents at the clouds. It is QUARANTINED and".into(),
         };
-        let detail =
-            format!("event {} {what}. It is QUARANTINED and will never be FINAL, so retrying is useless", self.key);
+        let detail = format!("event {} {what} will never be FINAL, so retrying is useless", self.key);
 
-        let shown = self.rejections.iter().map(|(cloud, decision)| Shown {
-            cloud,
-            account: decision.as_ref().map(|it| it.account.as_str()),
-            reason: decision.as_ref().map_or("", |it| &it.reason),
+        let shown = self.rejections.iter().map(|(cloud, decision)| RejectedAt {
+            cloud: cloud.to_string(),
+            account: decision.as_ref().map(|it| it.account.clone()),
+            reason: decision.as_ref().map(|it| it.reason.clone()).unwrap_or_default(),
         });
         let mut problem = problem(code, detail);
         problem.retryable = false;

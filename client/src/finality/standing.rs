@@ -1,12 +1,12 @@
-//! Which clouds have decided an event of a manual tenant, whose confirmation is missing, and whether a correction needs a warning.
+//! Which clouds have decided an event of a manual tenant, whose confirmation is missing, and the level of a corrected event.
 
-use super::confirmers::EventAnswer;
+use super::confirmers::{self, EventAnswer};
 use crate::connection::agreed::Agreed;
-use crate::connection::client::{Client, Patience, Route};
+use crate::connection::client::{Client, Patience};
 use crate::connection::one_cloud::OneCloud;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
-use tercet_api::events::MAX_LEVELS;
+use tercet_api::events::{LevelsAnswer, MAX_LEVELS};
 use tercet_core::accounts::AccountId;
 use tercet_core::events::Level;
 use tercet_core::ids::{CloudId, EventKey, Hash, TenantId};
@@ -72,37 +72,41 @@ impl<'a> Standing<'a> {
     }
 }
 
-/// Takes the keys of events that are submitted together, each with the key that it supersedes. An event gets a warning if the
-/// superseded one is unknown, or still waits for a decision: a confirmer's, or the vote of a cloud that is down or convicted.
-/// An outage costs only the warnings.
-pub async fn correction_warnings(
-    client: &Client,
-    tenant: &TenantId,
-    events: &[(&EventKey, Option<&EventKey>)],
-) -> Vec<Option<String>> {
-    let superseded = Vec::from_iter(events.iter().filter_map(|(_, superseded)| *superseded));
-    // An event that comes with its correction may not have arrived yet.
-    let is_submitted = |key: &EventKey| events.iter().any(|(submitted, _)| *submitted == key);
-    let cloud = client.one_cloud(&Route::Any).with_patience(Patience::once(LOOK));
-
-    let mut warnings = HashMap::new();
-    for keys in superseded.chunks(MAX_LEVELS) {
-        let Ok(answer) = cloud.known_keys(tenant, keys).await else { break };
-        let asked = answer.cloud().clone();
-        let answer = answer.believe("it only adds a warning");
-        for (index, (key, level)) in keys.iter().zip(answer.known.levels).enumerate() {
-            let warning = match level {
-                Some(Level::Pending) => format!(
-                    "{key} still waits for a decision, and a correction does not withdraw it; unless it ends QUARANTINED, both become FINAL"
-                ),
-                None if !answer.erased.contains(&index) && !is_submitted(key) => format!(
-                    "the event was submitted as a correction of {key}, which {asked} does not know; check that id and its source"
-                ),
-                _ => continue,
-            };
-            warnings.insert(*key, warning);
-        }
+/// The levels of the events that these keys name, as a quorum gives them, with FINAL for SEALED. They only add to the answer to a
+/// correction, so an outage leaves them out.
+pub async fn original_levels(client: &Client, tenant: &TenantId, keys: &[&EventKey]) -> HashMap<EventKey, Level> {
+    let (client, mut found) = (client.with_patience(Patience::interactive(LOOK)), HashMap::new());
+    for keys in keys.chunks(MAX_LEVELS) {
+        let asked = &Vec::from_iter(keys.iter().map(|key| (*key, None)));
+        let read = |cloud: OneCloud| async move { cloud.ask_levels(tenant, asked, None).await };
+        let levels = |answer: &LevelsAnswer| {
+            let levels = answer.known.levels.iter().map(|level| level.map(|it| it.min(Level::Final)));
+            Some(Vec::from_iter(levels))
+        };
+        let Ok((levels, _)) = client.quorum_by("the levels of corrected events", read, levels).await else { break };
+        found.extend(
+            keys.iter().zip(levels.into_inner()).filter_map(|(key, level)| Some((EventKey::clone(key), level?))),
+        );
     }
+    found
+}
 
-    events.iter().map(|(_, superseded)| warnings.get((*superseded)?).cloned()).collect()
+/// What the submitter of a correction must know about its original.
+pub fn correction_warning(original: &EventKey, level: Level) -> Option<String> {
+    (level == Level::Pending).then(|| {
+        format!("{original} is still PENDING. It gets no further confirmation from an operator or a confirmer, but may still become FINAL")
+    })
+}
+
+/// Tells a confirmer that the event has ended against their verdict.
+pub fn outvoted(verdict: confirmers::Verdict, level: Level) -> Option<&'static str> {
+    match (verdict, level) {
+        (confirmers::Verdict::Reject, Level::Final | Level::Sealed) => {
+            Some("you were outvoted. The other two clouds have confirmed it, so it is FINAL and counts")
+        }
+        (confirmers::Verdict::Confirm, Level::Quarantined) => {
+            Some("you were outvoted. The other two clouds have not confirmed it, so it will never count")
+        }
+        _ => None,
+    }
 }

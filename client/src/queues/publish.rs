@@ -57,6 +57,8 @@ pub struct Publishing {
 
 /// The receipt for a published message.
 #[derive(Debug, Clone, Serialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "schemas", schema(as = AcceptedMessage))]
 #[serde(rename_all = "camelCase")]
 pub struct Accepted {
     /// The message's id, which [`OneCloud::message`](crate::OneCloud::message) takes.
@@ -64,10 +66,13 @@ pub struct Accepted {
     /// False if the queue already had the message, possibly from an attempt whose answer was lost.
     pub new: bool,
     /// The clouds that the message passed through; the last one is the queue's home.
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<tercet_api::schemas::Name>))]
     pub path: Vec<CloudId>,
     /// The clouds that are known to hold the message.
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<tercet_api::schemas::Name>))]
     pub held_by: Vec<CloudId>,
     /// The targets of a broadcast that do not hold the message yet.
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<tercet_api::schemas::Name>))]
     pub missing: Vec<CloudId>,
 }
 

@@ -16,12 +16,14 @@ const MAX_MOVES: u64 = 2 * MAX_HELD / MAX_BATCH as u64;
 
 /// The result of [`Queue::discard_all`].
 #[derive(Debug, Clone, Serialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub struct Purged {
     /// The number of messages.
     pub count: u64,
     /// The targets that the purge did not reach. They deliver their copies until it does.
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<tercet_api::schemas::Name>))]
     pub missing: Vec<CloudId>,
 }
 

@@ -3,19 +3,19 @@
 
 use super::error::Problem;
 use super::{Context, Stopping};
-use crate::resources::finality::listing::READ_RUN;
+use crate::resources::finality::listing::{OWN_SOURCES, READ_RUN};
 use serde::Deserialize;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tercet_core::events::Level;
 use tercet_core::fact::{Fact, LedgerFact};
-use tercet_core::ids::{Hash, Tag};
+use tercet_core::ids::{Hash, Tag, TenantId};
 use tercet_core::records::TagHashes;
 use tercetd_host::mutex::lock;
 use tercetd_raft::Replica;
-use tokio::sync::Notify;
 use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 use utoipa::{IntoParams, ToSchema};
 
@@ -68,6 +68,22 @@ pub struct Waiters(Mutex<Table>);
 struct Table {
     count: usize,
     by_tag: HashMap<Tag, (Arc<Notify>, usize), TagHashes>,
+    /// The manual tenants for which somebody has waited, or read the metrics.
+    by_tenant: BTreeMap<TenantId, Review>,
+}
+
+struct Review {
+    /// Changes when the tenant gets an event.
+    news: watch::Sender<()>,
+    /// When this cloud last voted on one of its waiting events, or else when this node began to watch.
+    decided_at: Instant,
+}
+
+impl Table {
+    fn review(&mut self, tenant: &TenantId) -> &Review {
+        let new = || Review { news: watch::Sender::default(), decided_at: Instant::now() };
+        self.by_tenant.entry(tenant.clone()).or_insert_with(new)
+    }
 }
 
 /// One waiting request. Dropping it frees its slot.
@@ -100,19 +116,40 @@ impl Waiters {
         Ok(Waiter { waiters: self, tag, changed: changed.clone() })
     }
 
+    /// Sees a change whenever the tenant gets an event. It is `None` if too many wait for that.
+    pub fn news_of(&self, tenant: &TenantId) -> Option<watch::Receiver<()>> {
+        let mut table = lock(&self.0);
+        let news = &table.review(tenant).news;
+        (news.receiver_count() < MAX_WAITERS).then(|| news.subscribe())
+    }
+
+    /// How long this node has seen no decision of this cloud in the tenant.
+    pub fn silence_of(&self, tenant: &TenantId) -> Duration {
+        lock(&self.0).review(tenant).decided_at.elapsed()
+    }
+
     fn wake(&self, facts: &[Fact]) {
-        let table = lock(&self.0);
+        let mut table = lock(&self.0);
         for fact in facts {
-            if let Fact::Ledger(LedgerFact::LevelChanged { tag, .. }) = fact
-                && let Some((changed, _)) = table.by_tag.get(tag)
-            {
-                changed.notify_waiters();
+            match fact {
+                Fact::Ledger(LedgerFact::LevelChanged { tag, .. }) => {
+                    table.by_tag.get(tag).into_iter().for_each(|(changed, _)| changed.notify_waiters());
+                }
+                Fact::Ledger(LedgerFact::EventAccepted { tenant, .. }) => {
+                    table.by_tenant.get(tenant).into_iter().for_each(|it| it.news.send_replace(()));
+                }
+                Fact::Ledger(LedgerFact::Voted { tenant, key, .. }) if !OWN_SOURCES.contains(&key.source()) => {
+                    table.by_tenant.get_mut(tenant).into_iter().for_each(|it| it.decided_at = Instant::now());
+                }
+                _ => {}
             }
         }
     }
 
     fn wake_all(&self) {
-        lock(&self.0).by_tag.values().for_each(|(changed, _)| changed.notify_waiters());
+        let table = lock(&self.0);
+        table.by_tag.values().for_each(|(changed, _)| changed.notify_waiters());
+        table.by_tenant.values().for_each(|it| it.news.send_replace(()));
     }
 }
 

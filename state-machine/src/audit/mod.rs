@@ -38,6 +38,10 @@ pub use tables::{Listed, StoredCut};
 pub mod anchors;
 pub mod bundle;
 #[doc(hidden)]
+pub mod outcomes;
+#[doc(hidden)]
+pub mod period;
+#[doc(hidden)]
 pub mod rehash;
 #[doc(hidden)]
 pub mod schedule;

@@ -95,22 +95,33 @@ impl Export {
             Subject::Confirmed(bytes) => Certificate::verify(bytes, trust).map(|it| (it.content.clone(), Some(it)))?,
             Subject::Rejected(content) => (Content::clone(content), None),
         };
-        let (genesis, hash) = (&trust.genesis, content.hash());
-        let is_known = |signed: &&SignedDecision| keys.contains(&(signed.decision.cloud.clone(), signed.key));
-        let decisions = Vec::from_iter(self.decisions.iter().filter(is_known).cloned());
-        for signed in &decisions {
-            signed.verify(&genesis.fed_id(), &content.tenant).map_err(Refused)?;
-            let decision = &signed.decision;
-            if (&decision.event, decision.content_hash) != (&content.key, hash) {
-                return Err(Refused(format!("the decision for {} is about another event or content", decision.cloud)));
-            }
-            if decisions.iter().any(|other| other.has_same_party(signed)) {
-                return Err(Refused("one account or key has decided for two clouds".into()));
-            }
-        }
-        check_outcome(genesis, &decisions, certificate.is_some())?;
+        let decisions = proven_decisions(&trust.genesis, (&content, certificate.is_some()), &self.decisions, keys)?;
         Ok(VerifiedExport { content, certificate, ignored: self.decisions.len() - decisions.len(), decisions })
     }
+}
+
+/// The decisions that these keys have signed, if they prove that the content was confirmed, or else that it was rejected.
+#[doc(hidden)]
+pub fn proven_decisions(
+    genesis: &Genesis,
+    (content, is_confirmed): (&Content, bool),
+    all: &[SignedDecision],
+    keys: &[(CloudId, PublicKey)],
+) -> Result<Vec<SignedDecision>, Refused> {
+    let (fed, hash) = (genesis.fed_id(), content.hash());
+    let is_known = |signed: &&SignedDecision| keys.contains(&(signed.decision.cloud.clone(), signed.key));
+    let decisions = Vec::from_iter(all.iter().filter(is_known).cloned());
+    for signed in &decisions {
+        signed.verify(&fed, &content.tenant).map_err(Refused)?;
+        let decision = &signed.decision;
+        if (&decision.event, decision.content_hash) != (&content.key, hash) {
+            return Err(Refused(format!("the decision for {} is about another event or content", decision.cloud)));
+        }
+        if decisions.iter().any(|other| other.has_same_party(signed)) {
+            return Err(Refused("one account or key has decided for two clouds".into()));
+        }
+    }
+    check_outcome(genesis, &decisions, is_confirmed).map(|()| decisions)
 }
 
 /// A confirmed event needs the confirmers of a quorum. A rejected one needs so many that the others are no quorum.
@@ -118,8 +129,7 @@ fn check_outcome(genesis: &Genesis, decisions: &[SignedDecision], is_confirmed: 
     let (wanted, word) = if is_confirmed { (Verdict::Confirm, "confirmed") } else { (Verdict::Reject, "rejected") };
     let clouds = decisions.iter().map(|signed| &signed.decision).filter(|it| it.verdict == wanted);
     let clouds = genesis.set(clouds.map(|decision| &decision.cloud));
-    let others = genesis.everybody().iter().filter(|cloud| !clouds.contains(*cloud)).collect();
-    if (is_confirmed && genesis.is_quorum(clouds)) || (!is_confirmed && !genesis.is_quorum(others)) {
+    if (is_confirmed && genesis.is_quorum(clouds)) || (!is_confirmed && genesis.blocks_quorum(clouds)) {
         return Ok(());
     }
     let names = Vec::from_iter(genesis.names(clouds).map(CloudId::as_str));

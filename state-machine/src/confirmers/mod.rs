@@ -7,7 +7,7 @@ mod history;
 mod kind;
 
 pub use crate::base::confirmer::{Decision, MAX_REASON_BYTES, SOURCE, SignedDecision, Verdict};
-pub use export::{Export, Subject, VerifiedExport};
+pub use export::{Export, Subject, VerifiedExport, proven_decisions};
 pub(crate) use kind::validate;
 pub use kind::{CONFIRMERS, ConfirmersSpec, MAX_CONFIRMERS, confirmers_id};
 

@@ -12,6 +12,7 @@ use crate::billing::erased::{AllMeters, is_countable, redact};
 use crate::domains::view::Facts;
 use crate::finality::events::{self, Body, EventRecord};
 use crate::finality::ledger::Tx;
+use crate::index;
 use crate::queues::QueueName;
 use std::ops::Range;
 
@@ -122,6 +123,7 @@ impl<'a, 't> Eraser<'a, 't> {
 
     fn mark(&mut self, record: EventRecord, marker: Marker) -> Result<(), Fatal> {
         let tag = record.tag;
+        index::forget(self.tx, &record)?;
         events::erase(self.tx, record);
         // Write the erased event's record to the store now, because the checks for erasing the next event read from the
         // store.

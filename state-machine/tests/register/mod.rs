@@ -436,9 +436,7 @@ fn legacy_blocks_that_lost_a_conflict_do_not_count_as_quarantined_events_of_user
     register.clouds.exchange(&NAMES);
     let (cloud, state) = &register.clouds.clouds["aws"];
     assert!(state.counts().quarantined > 0, "the three blocks had one number");
-    let mut quarantined = tercet_core::read::QuarantinedEvents::default();
-    while !quarantined.step(state, &cloud.records, 2).unwrap() {}
-    assert_eq!(quarantined.of_users(), 0);
+    assert_eq!(tercet_core::index::contested(state, &cloud.records).unwrap(), 0);
 }
 
 #[test]

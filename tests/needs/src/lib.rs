@@ -56,6 +56,7 @@ needs! {
     LoopDevices: "Run as root on Linux 4.20 or newer with loop devices, and install e2fsprogs (jepsen/setup).",
     Moto: "Install moto, which stands in for Route 53 (.ci/setup).",
     Namespaces: "Run as root on Linux with network namespaces, /dev/net/tun and iproute2.",
+    Node: "Install Node.js 26 with npm.",
     OpenApi: "Install the Python packages of tests/stock/requirements.txt (.ci/setup).",
     Openssl: "Install openssl.",
     Podman: "Install Podman (.ci/setup).",

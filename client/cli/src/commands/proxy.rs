@@ -39,6 +39,9 @@ after --grace. Ctrl-C ends that wait.
 Routes:
   POST /v1/tenants/TENANT/events                 submit an event or a list of them
   GET  /v1/tenants/TENANT/events/ID              read an event; add /certificate for its proof
+  POST /v1/tenants/TENANT/events/ID/withdrawal   have a waiting event rejected
+  GET  /v1/tenants/TENANT/lookup?subject=TEXT    list one subject's events, whatever their outcome
+  GET  /v1/tenants/TENANT/audit/period?month=M   export a month for an auditor
   GET  /v1/tenants/TENANT/feed?after=CURSOR      consume the confirmed events, in order and with their payloads
   GET  /v1/tenants/TENANT/clouds/CLOUD/waiting   the events that wait for that cloud's decision
   POST /v1/tenants/TENANT/clouds/CLOUD/decisions confirm or reject them

@@ -19,6 +19,7 @@ use tercet_cli_kit::session::{Globals, MAX_FILE_BYTES, open, read_from, unreadab
 use tercet_cli_operate::commands::backup;
 use tercet_cli_services::commands::device::hardware;
 use tercet_core::audit::bundle::{Bundle, Proven};
+use tercet_core::audit::period::{self, Period};
 use tercet_core::billing::invoices::Invoice;
 use tercet_core::certificate::{TrustBundle, Verified};
 use tercet_core::confirmers::Export;
@@ -41,12 +42,13 @@ const HEAD_BYTES: u64 = 64;
   tercet verify order-17.cert --trust trust.json --fed-id 3f1c... -o json
   tercet verify order-17.cert --trust trust.json --expect certificate --payload-file order.json
   tercet verify pay-1.decisions --trust trust.json --confirmer aws=KEY --confirmer gcp=KEY --expect confirmed
+  tercet verify pay-2027-01.period --trust trust.json --expect period
   tercet verify evidence.bin --trust trust.json
   tercet verify \"$TERCET_GRANT\"
   tercet verify aws.backup --passphrase-file backup.passphrase
   tercet verify report.bin vcek.der chain.pem
 
-The file is recognised by its content: a certificate, confirmers' decisions, evidence, an audit bundle, a change's position, a role's grant, a backup or a device's attestation.
+The file is recognised by its content: a certificate, confirmers' decisions, evidence, an audit bundle, a tenant's period, a change's position, a role's grant, a backup or a device's attestation.
 A backup must be of the trust bundle's federation, if there is a trust bundle. An attestation needs none.
 A proof of a lie or of an omission verifies too, so a script should pass --expect.
 For more checks of an audit bundle, see `tercet audit verify`.
@@ -96,6 +98,8 @@ enum Kind {
     Invoice,
     /// a proof that another row is in the ledger
     LedgerRow,
+    /// all outcomes of a tenant between two snapshots
+    Period,
     /// a proof of a change's position in the register
     Position,
     /// a role's grant
@@ -126,7 +130,7 @@ impl Verify {
     /// The same for a file that may prove an event, whose payload must then be the expected one.
     fn admit_event(&self, found: Kind, content: Option<&Content>) -> Result<(), Failure> {
         // With --confirmer, success must mean that those keys have decided.
-        if !self.confirmers.is_empty() && ![Kind::Confirmed, Kind::Rejected].contains(&found) {
+        if !self.confirmers.is_empty() && ![Kind::Confirmed, Kind::Rejected, Kind::Period].contains(&found) {
             let advice = "ask for the one that `tercet event certificate ID --decisions` writes";
             return Err(Failure::new(REFUSED, format!("REFUSED: this file has no confirmers' decisions; {advice}")));
         }
@@ -170,6 +174,12 @@ pub fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
             federation,
             trust.as_ref(),
         );
+    }
+    if !is_for_attestation && Period::is_one(&head) {
+        let (bytes, trust) = (read_from(input, path, 2 * period::MAX_BYTES as u64, |_| Ok(()))?, trust?);
+        let verified = audit::period::verify(&bytes, &trust, &command.confirmers)?;
+        command.admit(Kind::Period)?;
+        return audit::period::show(globals, &verified, &trust, !command.confirmers.is_empty());
     }
     let bytes = read_from(input, path, MAX_FILE_BYTES, |_| Ok(()))?;
     let text = tercet_core::text::decode(&bytes).unwrap_or_default();
@@ -269,7 +279,7 @@ fn unknown(bytes: &[u8]) -> &'static str {
             "this is a saved proof, which needs the bundle that you kept; run `tercet audit verify --since BUNDLE --proof FILE`"
         }
         () => {
-            "this is neither a certificate nor evidence, an audit bundle, a change's position, a role's grant, a backup or a device's attestation"
+            "this is neither a certificate nor evidence, an audit bundle, a tenant's period, a change's position, a role's grant, a backup or a device's attestation"
         }
     }
 }

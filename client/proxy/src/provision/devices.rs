@@ -7,6 +7,7 @@ use tercet_api::kinds::Spec;
 use tercet_api::objects::Object;
 use tercet_core::ids::CloudId;
 use tercet_core::quote::shown;
+use utoipa::ToSchema;
 
 /// Each declared fact, with the names that callers use for it.
 const FACTS: [(&str, &[&str]); 5] = [
@@ -17,7 +18,8 @@ const FACTS: [(&str, &[&str]); 5] = [
     ("state", &["state", "statecode", "subdivision", "province"]),
 ];
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, ToSchema)]
+#[schema(as = AvailableDevice)]
 #[serde(deny_unknown_fields)]
 pub struct Available {
     pub id: String,
@@ -25,7 +27,9 @@ pub struct Available {
     /// An object, or just the name of the trusted hardware.
     #[serde(default)]
     attestation_data: Value,
+    #[schema(value_type = Option<std::collections::BTreeMap<String, Value>>)]
     network_info: Option<Spec>,
+    #[schema(value_type = Option<String>)]
     pub cloud: Option<CloudId>,
 }
 

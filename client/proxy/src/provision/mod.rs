@@ -26,15 +26,21 @@ use tercet_core::rejection::Code;
 use tercet_core::services::kind::{DEVICE, NETWORK, PLACEMENT, SERVICE, SURVEY, TIER};
 use tercet_core::services::{Availability, CloudLoss, DeviceId, Evidence, Fleet, Observed, Planner, Standard};
 use tokio::time::{Instant, sleep};
+use utoipa::{IntoParams, OpenApi, ToSchema};
 
 const SURVEY_POLL: Duration = Duration::from_secs(1);
 const SURVEY_WAIT: Duration = Duration::from_secs(10);
+
+#[derive(OpenApi)]
+#[openapi(paths(provision))]
+pub struct Described;
 
 pub fn routes() -> Router<Arc<Cluster>> {
     Router::new().route("/v1/provision_sla_service", post(provision))
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, ToSchema)]
+#[schema(as = Provision)]
 #[serde(deny_unknown_fields)]
 struct Request {
     service_id: String,
@@ -44,23 +50,34 @@ struct Request {
     service_config: Option<Config>,
 }
 
-#[derive(Debug, Default, Clone, Deserialize)]
+#[derive(Debug, Default, Clone, Deserialize, ToSchema)]
+#[schema(as = ServiceConfig)]
 struct Config {
     workload_type: Option<String>,
     /// `verified` keeps a tier from counting declared facts.
+    #[schema(value_type = Option<String>)]
     evidence: Option<Evidence>,
     /// Fields of the service, such as `compliance_requirements` and `image`.
     #[serde(flatten)]
+    #[schema(value_type = BTreeMap<String, Value>)]
     fields: Spec,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 struct PlanSearch {
     #[serde(default)]
     plan: bool,
 }
 
+/// Declares devices and places a service.
+#[utoipa::path(
+    post, path = "/v1/provision_sla_service",
+    params(PlanSearch),
+    request_body = Request,
+    responses((status = 200, body = BTreeMap<String, Value>)),
+)]
 async fn provision(
     State(cluster): State<Arc<Cluster>>,
     Search(PlanSearch { plan }): Search<PlanSearch>,

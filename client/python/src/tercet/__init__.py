@@ -2,7 +2,7 @@
 
 from .client import Client
 from .confirmers import Correction, Decided, Decision, OtherDecision, Reviewer, WaitingEvent
-from .events import Event, Events, FeedEvent, Receipt
+from .events import Event, Events, FeedEvent, FoundEvent, Receipt
 from .queues import DeadLetter, Message, Queue
 from .roles import Leader, Role, Session, Status, Statuses, Tenure
 from .transport import Conflict, Error, Rejected, Rejection, Rewound
@@ -19,6 +19,7 @@ __all__ = [
     "Event",
     "Events",
     "FeedEvent",
+    "FoundEvent",
     "Leader",
     "Message",
     "OtherDecision",

@@ -9,7 +9,7 @@ from itertools import islice
 from typing import Any, Literal
 
 from . import payloads
-from .transport import Error, Transport, error_of, route
+from .transport import Error, Transport, error_of, millis, route
 
 logger = logging.getLogger(__name__)
 
@@ -19,7 +19,7 @@ MAX_DECISIONS = 256
 
 @dataclass(frozen=True)
 class OtherDecision:
-    """What the confirmer of another cloud has decided."""
+    """What the confirmer of a cloud has decided."""
 
     cloud: str
     account: str
@@ -41,7 +41,7 @@ class WaitingEvent:
     """The proxy has checked its content against the tenant's signature. A payload that is not JSON is `bytes`.
 
     `supersedes` is a source and an id. `tag` and `created_at` are the cloud's word.
-    If you confirm an event that is `superseded_by` another, both can become FINAL.
+    `must_reject` says why the event can only be rejected: it is superseded, withdrawn or past its deadline.
     An event that `lacks_certificate` is FINAL with a replaced cloud's vote, and needs your confirmation for its proof.
     """
 
@@ -57,6 +57,7 @@ class WaitingEvent:
     decisions: list[OtherDecision] = field(default_factory=list)
     superseded_by: list[Correction] = field(default_factory=list)
     lacks_certificate: bool = False
+    must_reject: str | None = None
 
 
 @dataclass(frozen=True)
@@ -80,17 +81,25 @@ class Reviewer:
     def __init__(self, transport: Transport, tenant: str, cloud: str) -> None:
         self._transport, self._path = transport, ("tenants", tenant, "clouds", cloud)
 
-    def waiting(self) -> Iterator[WaitingEvent]:
-        """Yields the PENDING events on which this cloud has not voted, the oldest first, and ends after the newest."""
+    def waiting(self, wait: float = 0) -> Iterator[WaitingEvent]:
+        """Yields the PENDING events on which this cloud has not voted, the oldest first, and ends after the newest.
+
+        If there is none, it waits up to `wait` seconds for one.
+        """
         page: dict[str, Any] = {"next": 0, "hasMore": True}
         while page["hasMore"]:
-            page = self._transport.call("GET", route(*self._path, "waiting", after=page["next"]))
+            path = route(*self._path, "waiting", after=page["next"], waitMs=millis(wait))
+            page = self._transport.call("GET", path, wait=wait)
+            wait = 0 if page["events"] else wait
             for problem in page["withheld"]:
                 logger.warning("%s", problem["detail"])
             yield from map(_waiting_event, page["events"])
 
     def confirm(self, event: WaitingEvent, reason: str = "") -> None:
-        """It cannot be withdrawn. Repeating it is safe, and the other verdict gets `already_voted`."""
+        """It cannot be withdrawn. Repeating it is safe, and the other verdict gets `already_voted`.
+
+        An event that can only be rejected gets `not_confirmable`.
+        """
         self._transport.call("POST", route(*self._path, "decisions"), _item(Decision(event, "confirm", reason)))
 
     def reject(self, event: WaitingEvent, reason: str = "") -> None:
@@ -110,6 +119,10 @@ class Reviewer:
         return results
 
 
+def other_decision(it: dict[str, Any]) -> OtherDecision:
+    return OtherDecision(it["cloud"], it["account"], it["verdict"], it["reason"])
+
+
 def _waiting_event(it: dict[str, Any]) -> WaitingEvent:
     decisions, corrections = it.get("decisions", []), it.get("supersededBy", [])
     return WaitingEvent(
@@ -122,15 +135,14 @@ def _waiting_event(it: dict[str, Any]) -> WaitingEvent:
         content_hash=it["contentHash"],
         tag=it["tag"],
         created_at=it["createdAt"],
-        decisions=[OtherDecision(by["cloud"], by["account"], by["verdict"], by["reason"]) for by in decisions],
+        decisions=list(map(other_decision, decisions)),
         superseded_by=[Correction(by["id"], by["source"], payloads.decode(by)) for by in corrections],
         lacks_certificate=it.get("lacksCertificate", False),
+        must_reject=it.get("mustReject"),
     )
 
 
 def _item(decision: Decision) -> dict[str, str]:
     event = decision.event
-    if decision.verdict == "confirm" and event.superseded_by:
-        logger.warning("confirming %r, which is superseded by %r", event.id, event.superseded_by[0].id)
     named = {"id": event.id, "source": event.source, "tag": event.tag, "contentHash": event.content_hash}
     return named | {"verdict": decision.verdict, "reason": decision.reason}

@@ -6,7 +6,7 @@
 
 use super::cursor::{FeedCursor, Inside};
 use tercet_api::erasure::{ErasedEntry, ErasureOrder};
-use tercet_api::feed::{CutEnd, IndexEntry};
+use tercet_api::feed::{CutEnd, ErasureNotice, IndexEntry};
 use tercet_core::attributes::settled_time;
 use tercet_core::ids::Hash;
 use tercet_core::wire::sha256;
@@ -16,6 +16,9 @@ const TIME_DIGITS: usize = 23;
 /// These sort after every time.
 const NO_TIME: u128 = 1 << 77;
 const ERASED: u128 = NO_TIME + 1;
+const NOTICE: u128 = NO_TIME + 2;
+/// A notice is no entry of its cut, so it gets a place above every position.
+const NOTICES_FROM: u64 = 1 << 62;
 
 /// An entry of a cut's index.
 #[derive(Debug, Clone)]
@@ -29,8 +32,9 @@ pub(super) struct Item {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum What {
-    Live { hash: Hash, bytes: usize },
+    Live { hash: Hash, bytes: usize, is_rejected: bool },
     Erased(ErasureOrder),
+    Notice(ErasureNotice),
 }
 
 /// An event that the reader is yet to get.
@@ -67,7 +71,7 @@ pub(super) struct GoneBack {
 
 impl Item {
     pub fn live(entry: &IndexEntry, is_wanted: bool) -> Self {
-        let what = What::Live { hash: entry.content_hash, bytes: entry.bytes };
+        let what = What::Live { hash: entry.content_hash, bytes: entry.bytes, is_rejected: entry.rejected };
         let time = entry.time.as_deref().and_then(sortable).unwrap_or(NO_TIME);
         Self { position: entry.position, time, supersedes: entry.supersedes, what, is_wanted }
     }
@@ -77,6 +81,11 @@ impl Item {
         Self { position: entry.position, time: ERASED, supersedes: None, what, is_wanted: true }
     }
 
+    pub fn notice(notice: &ErasureNotice) -> Self {
+        let position = NOTICES_FROM + 2 * (notice.position % NOTICES_FROM) + u64::from(notice.and_earlier);
+        Self { position, time: NOTICE, supersedes: None, what: What::Notice(*notice), is_wanted: true }
+    }
+
     fn own_key(&self) -> Key {
         Key { time: self.time, anchor: self.position, depth: 0, position: self.position }
     }
@@ -84,7 +93,7 @@ impl Item {
     fn erased_at(&self) -> Option<u64> {
         match &self.what {
             What::Erased(order) => Some(order.time.0),
-            What::Live { .. } => None,
+            What::Live { .. } | What::Notice(_) => None,
         }
     }
 }

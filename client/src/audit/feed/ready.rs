@@ -63,7 +63,7 @@ mod tests {
     use tercet_core::ids::Hash;
 
     fn reader(hash: u8, left: usize) -> Ready {
-        let what = What::Live { hash: Hash([hash; 32]), bytes: 0 };
+        let what = What::Live { hash: Hash([hash; 32]), bytes: 0, is_rejected: false };
         let event = |position| Planned { position, what: what.clone(), provisional: false, cursor: Default::default() };
         let mut ready = Ready::default();
         ready.push((0..10).map(event).collect(), left);

@@ -7,6 +7,7 @@ pub mod audit;
 pub mod backups;
 pub mod billing;
 pub mod erasure;
+mod index;
 pub mod queues;
 pub mod register_heights;
 pub mod root_updates;
@@ -123,6 +124,7 @@ impl Hooks for Domains {
         tasks.spawn(shared.supervised("notifications", notifications::lead));
         tasks.spawn(shared.supervised("queues", queues::lead));
         tasks.spawn(shared.supervised("audit", audit::lead));
+        tasks.spawn(shared.supervised("index", index::lead));
         tasks.spawn(shared.supervised("backups", backups::lead));
     }
 }

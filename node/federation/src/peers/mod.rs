@@ -12,6 +12,7 @@ pub(crate) mod health;
 pub mod hooks;
 mod leases;
 mod logs;
+mod periods;
 pub mod queues;
 pub mod recovery;
 pub(crate) mod register;
@@ -238,6 +239,7 @@ impl Federation {
             ask_lease,
             logs::method(self.shared.clone()),
             erasure::method(self.shared.clone()),
+            periods::method(self.shared.clone()),
             rotation::method(self.shared.clone()),
             restart::method(self.shared.clone()),
             fitness::method(self.shared.clone()),

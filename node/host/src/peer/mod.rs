@@ -95,10 +95,12 @@ pub enum Method {
     Fitness = 50,
     /// A follower signs its cloud's statements about the register's blocks.
     SignStatements = 51,
+    /// A node asks another member to sign a part of a tenant's period.
+    SignPeriod = 52,
 }
 
 impl Method {
-    const ALL: [Self; 21] = [
+    const ALL: [Self; 22] = [
         Self::RaftAppend,
         Self::RaftVote,
         Self::RaftPreVote,
@@ -120,6 +122,7 @@ impl Method {
         Self::ReadIndex,
         Self::Fitness,
         Self::SignStatements,
+        Self::SignPeriod,
     ];
 
     pub fn from_byte(byte: u8) -> Option<Self> {

@@ -61,6 +61,9 @@ pub fn document() -> utoipa::openapi::OpenApi {
     // A released Rust type cannot gain a field, and its schema cannot be renamed, because generated clients name a class after it.
     let added = [
         ("Event", "confirmation", Ref::from_schema_name("Confirmation").into()),
+        ("Event", "rejected", bool::schema()),
+        ("Event", "withdrawn", bool::schema()),
+        ("Event", "correctedBy", Ref::from_schema_name("Key").to_array_builder().into()),
         ("Messages", "alone", bool::schema()),
         ("Settled", "alone", bool::schema()),
         ("Moved", "alone", bool::schema()),

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use tercet_core::accounts::AccountId;
 use tercet_core::confirmers::{Decision, SignedDecision, Verdict};
-use tercet_core::ids::CloudId;
+use tercet_core::ids::{CloudId, EventKey};
 use tercet_core::quote::inert;
 
 /// The most waiting events in one page.
@@ -38,11 +38,29 @@ pub struct EventAnswer {
     /// Absent if the clouds confirm the event by themselves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub confirmation: Option<Confirmation>,
+    #[serde(flatten)]
+    pub sequel: Sequel,
+}
+
+/// What has happened to an event, beyond its level. Each member is absent unless it applies.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct Sequel {
+    /// It is QUARANTINED by rejections alone.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub rejected: bool,
+    /// Its submitter has asked for its rejection.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub withdrawn: bool,
+    /// Its corrections that are neither rejected nor erased.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub corrected_by: Vec<EventKey>,
 }
 
 impl EventAnswer {
-    pub fn new(event: Event, confirmation: Option<Confirmation>) -> Self {
-        Self { event, confirmation }
+    pub fn new(event: Event, confirmation: Option<Confirmation>, sequel: Sequel) -> Self {
+        Self { event, confirmation, sequel }
     }
 
     /// Parses the JSON twice, because serde cannot keep a payload's exact text inside a flattened field.
@@ -50,8 +68,11 @@ impl EventAnswer {
         #[derive(Deserialize)]
         struct Rest {
             confirmation: Option<Confirmation>,
+            #[serde(flatten)]
+            sequel: Sequel,
         }
-        Ok(Self::new(serde_json::from_slice(json)?, serde_json::from_slice::<Rest>(json)?.confirmation))
+        let Rest { confirmation, sequel } = serde_json::from_slice(json)?;
+        Ok(Self::new(serde_json::from_slice(json)?, confirmation, sequel))
     }
 }
 
@@ -86,6 +107,10 @@ pub struct Related {
     pub decisions: Vec<SignedDecision>,
     /// At most 8 events that supersede it, and are not rejected.
     pub superseded_by: Vec<Envelope>,
+    /// The event by which its submitter has withdrawn it.
+    pub withdrawal: Option<Envelope>,
+    /// Whether its `expirytime` has passed, by this cloud's clock.
+    pub expired: bool,
 }
 
 /// Decisions that this cloud's confirmers have signed.

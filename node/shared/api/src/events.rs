@@ -230,7 +230,7 @@ impl EventListing {
     }
 }
 
-/// The type and time of a listed event.
+/// The type, subject and time of a listed event.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
 #[non_exhaustive]
@@ -240,6 +240,9 @@ pub struct EventDetails {
     pub kind: Option<String>,
     /// Its `time` attribute, or else when its first cloud accepted it.
     pub time: String,
+    pub subject: Option<String>,
+    /// Whether it is QUARANTINED by rejections alone.
+    pub rejected: bool,
 }
 
 /// Content and envelope of one body.

@@ -3,10 +3,12 @@
 
 use crate::audit_log::Cursor;
 use crate::content::EventContent;
-use crate::erasure::ErasedEntry;
+use crate::erasure::{ErasedEntry, ErasureOrder};
 #[cfg(feature = "schemas")]
-use crate::schemas::HashHex;
+use crate::schemas::{self, HashHex};
 use serde::{Deserialize, Serialize};
+use tercet_core::audit::outcomes::LaterErasure;
+use tercet_core::confirmers::Decision;
 use tercet_core::content::Content;
 use tercet_core::ids::Hash;
 
@@ -35,11 +37,14 @@ pub struct IndexEntry {
     /// The position of the event that it supersedes, if that is in the same cut.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub supersedes: Option<u64>,
+    /// The entry is the decision that rejected this content.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rejected: bool,
 }
 
 impl IndexEntry {
     pub fn new(position: u64, content: &Content, supersedes: Option<u64>) -> Self {
-        let attribute = |name| content.attributes.iter().find(|(it, _)| it == name).map(|(_, value)| value.clone());
+        let attribute = |name| content.attribute(name).map(str::to_owned);
         Self {
             position,
             content_hash: content.hash(),
@@ -48,7 +53,29 @@ impl IndexEntry {
             subject: attribute("subject"),
             time: attribute("time"),
             supersedes,
+            rejected: false,
         }
+    }
+}
+
+/// Tells of an order to erase an entry that the reader may have got whole.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct ErasureNotice {
+    /// A position of the cut after whose events the notice comes.
+    pub at: u64,
+    /// The position of the erased entry.
+    pub position: u64,
+    /// Whether all earlier entries of the tenant are erased too.
+    pub and_earlier: bool,
+    pub erased: ErasureOrder,
+}
+
+impl ErasureNotice {
+    pub fn new(at: u64, LaterErasure { position, and_earlier, order }: LaterErasure) -> Self {
+        Self { at, position, and_earlier, erased: order.into() }
     }
 }
 
@@ -84,6 +111,9 @@ impl CutEnd {
 pub struct IndexPage {
     pub entries: Vec<IndexEntry>,
     pub erased: Vec<ErasedEntry>,
+    /// Absent unless the request asks for `outcomes`, and there are some.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notices: Vec<ErasureNotice>,
     /// The cuts that end in this page.
     pub cuts: Vec<CutEnd>,
     /// The value to pass as `after` for the next page, at any cloud.
@@ -108,4 +138,13 @@ pub struct ContentsRequest {
 pub struct ContentsAnswer {
     /// In request order. The list ends early after 2 MiB, or at a position where this cloud has no content of the tenant.
     pub contents: Vec<EventContent>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct DecisionsAtPositions {
+    /// For each position, in request order. The list ends early at a position where this cloud has no content of the tenant.
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<Vec<schemas::ConfirmerDecision>>))]
+    pub decisions: Vec<Vec<Decision>>,
 }

@@ -42,6 +42,7 @@ pub mod leases;
 #[doc(hidden)]
 pub mod log;
 pub mod logs;
+pub mod lookup;
 pub mod members;
 pub mod metering;
 #[doc(hidden)]

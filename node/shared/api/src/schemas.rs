@@ -112,6 +112,21 @@ pub struct ConfirmerDecision {
     pub at: u64,
 }
 
+/// The members of an event's content, where an erased event has none.
+pub struct OptionalContent;
+
+impl utoipa::PartialSchema for OptionalContent {
+    fn schema() -> utoipa::openapi::RefOr<utoipa::openapi::Schema> {
+        let mut schema = crate::content::EventContent::schema();
+        if let utoipa::openapi::RefOr::T(utoipa::openapi::Schema::Object(object)) = &mut schema {
+            object.required.clear();
+        }
+        schema
+    }
+}
+
+impl ToSchema for OptionalContent {}
+
 /// Raw bytes.
 pub struct Bytes;
 
@@ -150,6 +165,9 @@ pub struct ExtrasWithReason {
     pub extras: Extras,
     /// Tells apart refusals that share a code.
     pub reason: Option<crate::reason::Reason>,
+    /// With `already_corrected`: the earlier correction.
+    #[serde(rename = "correctedBy")]
+    pub corrected_by: Option<Key>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

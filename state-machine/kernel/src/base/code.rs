@@ -52,6 +52,8 @@ struct Row {
 
 codes! {
     // code               text                      HTTP  exit        retry  changed  title
+    AlreadyCorrected      "already_corrected"       409   REFUSED     FINAL  NOTHING  "The event has a correction already";
+    AlreadyFinal          "already_final"           409   REFUSED     FINAL  NOTHING  "The event is FINAL already";
     AlreadyVoted          "already_voted"           409   REFUSED     FINAL  NOTHING  "This cloud has already voted";
     BadEpoch              "bad_epoch"               422   REFUSED     FINAL  NOTHING  "The epoch was refused";
     BadEvidence           "bad_evidence"            422   REFUSED     FINAL  NOTHING  "The evidence was refused";
@@ -79,6 +81,7 @@ codes! {
     NoHopsLeft            "no_hops_left"            422   REFUSED     FINAL  NOTHING  "The request may not be forwarded again";
     NoLeader              "no_leader"               503   NO_QUORUM   AGAIN  NOTHING  "The cloud has no leader";
     NotAcceptable         "not_acceptable"          406   REFUSED     FINAL  NOTHING  "No acceptable representation exists";
+    NotConfirmable        "not_confirmable"         409   REFUSED     FINAL  NOTHING  "The event can only be rejected";
     NotFinal              "not_final"               409   REFUSED     AGAIN  NOTHING  "The event is not FINAL";
     NotFound              "not_found"               404   REFUSED     FINAL  NOTHING  "Not found";
     NotLeader             "not_leader"              421   NOT_LEADER  AGAIN  NOTHING  "This node does not lead its cloud";

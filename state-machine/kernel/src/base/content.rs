@@ -86,6 +86,11 @@ impl Content {
         Self { tenant, key, attributes: Vec::new(), content_type: "application/json".into(), payload, supersedes: None }
     }
 
+    /// The value of a CloudEvents attribute other than id and source.
+    pub fn attribute(&self, name: &str) -> Option<&str> {
+        self.attributes.iter().find(|(it, _)| it == name).map(|(_, value)| value.as_str())
+    }
+
     /// Checks the content against the limits and formats that every cloud enforces.
     pub fn check(&self) -> Result<(), ContentError> {
         if self.payload.len() > MAX_PAYLOAD_BYTES {

@@ -217,6 +217,11 @@ impl Genesis {
         self.weight_of(set) >= u64::from(self.quorum)
     }
 
+    /// Whether the other clouds are no quorum, so that these can reject an event.
+    pub fn blocks_quorum(&self, set: CloudSet) -> bool {
+        !self.is_quorum(self.everybody().iter().filter(|cloud| !set.contains(*cloud)).collect())
+    }
+
     /// Whether the other clouds reach the quorum without `cloud`.
     pub fn lives_without(&self, cloud: &CloudId) -> bool {
         self.total_weight() - self.weight(cloud) >= u64::from(self.quorum)

@@ -44,3 +44,4 @@ pub mod text;
 pub mod time;
 pub mod transparency;
 pub mod wire;
+pub mod withdrawal;

@@ -156,6 +156,14 @@ pub enum Prefix {
     /// The table of the usage that was taken back while its invoice was held after a restore.
     HeldCorrections = 0x89,
 
+    // The indexes of events
+    /// The table of what is indexed for each tenant.
+    IndexedTenants = 0xb0,
+    Corrections = 0xb1,
+    Subjects = 0xb2,
+    /// The table of the QUARANTINED events that were not simply rejected.
+    Contested = 0xb3,
+
     // Erasure
     ErasureMarkers = b'3',
     WaitingErasures = b'4',

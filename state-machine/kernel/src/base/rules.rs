@@ -194,3 +194,6 @@ pub const TERMS_SINCE: u32 = 13;
 pub const SEED_SINCE: u32 = 13;
 /// From this version of the register rules, a change expires only after seven days, however many blocks have followed.
 pub const CHANGE_DAYS_SINCE: u32 = 13;
+/// From this version of the register rules, the clouds confirm a withdrawal by themselves, and index corrections and
+/// subjects.
+pub const INDEX_SINCE: u32 = 13;

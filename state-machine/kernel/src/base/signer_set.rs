@@ -74,6 +74,54 @@ impl SignerSet {
     pub fn key(&self, node: &NodeId) -> Option<&PublicKey> {
         self.keys.iter().find(|(id, _)| id == node).map(|(_, key)| key)
     }
+
+    pub(crate) fn write(&self, out: Writer) -> Writer {
+        let out = out.lp(self.cloud.as_bytes()).u32(self.epoch).u32(self.serial).u32(self.threshold);
+        out.list(&self.keys, |out, (node, key)| out.lp(node.as_bytes()).raw(&key.to_bytes()))
+            .raw(&self.root_signature.0)
+    }
+
+    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, WireError> {
+        // A signer set may name an invalid key beside those that sign. Refusing it here would void a liar's statements.
+        let key = |it: &mut Reader<'_>| Ok((it.name(NodeId::MAX_BYTES)?, PublicKey::unchecked(it.array()?)));
+        Ok(Self {
+            cloud: reader.name(CloudId::MAX_BYTES)?,
+            epoch: reader.u32()?,
+            serial: reader.u32()?,
+            threshold: reader.u32()?,
+            keys: reader.list("keys", MAX_NODES_PER_CLOUD, key)?,
+            root_signature: Signature(reader.array()?),
+        })
+    }
+}
+
+/// A cloud's signature of a message, with the keys that verify it.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CloudSignature {
+    pub signers: SignerSet,
+    /// The signatures of exactly the set's threshold of nodes, sorted by node.
+    pub signatures: Vec<(NodeId, Signature)>,
+}
+
+impl CloudSignature {
+    /// Whether the cloud has signed the message, in one of the epochs that the verifier knows.
+    pub fn is_valid(&self, roots: &Roots, known: &[Opening], message: &[u8]) -> bool {
+        let signers = Opening::from(self.signers.clone());
+        let is_its_epoch = |it: &Opening| it.is_epoch() && it.cloud == signers.cloud && it.number == self.signers.epoch;
+        let signatures = Vec::from_iter(self.signatures.iter().map(|(node, signature)| (node, signature)));
+        known.iter().any(is_its_epoch)
+            && signers.check_under(roots).is_ok()
+            && signers_among([&signers].into_iter(), message, &signatures).next().is_some()
+    }
+
+    pub fn write(&self, out: Writer) -> Writer {
+        write_signatures(self.signers.write(out), &self.signatures)
+    }
+
+    pub fn read(reader: &mut Reader<'_>) -> Result<Self, WireError> {
+        Ok(Self { signers: SignerSet::read(reader)?, signatures: read_signatures(reader)? })
+    }
 }
 
 /// The sets among `sets` that signed a statement: exactly their threshold of nodes signed it, each once and in order

@@ -40,6 +40,8 @@ pub mod domain {
     pub const BLOCK: &str = "tercet/v1/block";
     pub const ORDERING: &str = "tercet/v1/ordering";
     pub const POSITION: &str = "tercet/v1/position";
+    pub const PERIOD: &str = "tercet/v1/period";
+    pub const PERIOD_PART: &str = "tercet/v1/period-part";
     pub const RESULTS: &str = "tercet/v1/results";
     pub const ROOT_CHANGE: &str = "tercet/v1/root-change";
     pub const ROOT_UPDATE: &str = "tercet/v1/root-update";
@@ -174,6 +176,15 @@ impl<'a> Reader<'a> {
             Ok(found) if found == domain.as_bytes() => Ok(reader),
             _ => Err(WireError(format!("these bytes do not begin with the domain {domain:?}"))),
         }
+    }
+
+    /// Starts reading a field of a larger message, which has no domain of its own.
+    pub fn bare(bytes: &'a [u8]) -> Self {
+        Self(bytes)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     pub fn raw(&mut self, len: usize) -> Result<&'a [u8], WireError> {

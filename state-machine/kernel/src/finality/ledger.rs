@@ -144,6 +144,8 @@ pub struct Tx<'a> {
     pub(crate) changed: ByTag<Box<EventRecord>>,
     /// Erased events whose payload this command contained again, so that the Raft log now holds a copy of that payload.
     pub erased_copies: Vec<Tag>,
+    /// The events of which this command stored a content that supersedes another event.
+    pub corrections: Vec<Tag>,
 }
 
 /// The facts (change notifications) that the state machine emits about events, logs, epochs and convictions.
@@ -456,6 +458,7 @@ impl<'a> Tx<'a> {
             touched_in_flight: Vec::new(),
             changed: ByTag::default(),
             erased_copies: Vec::new(),
+            corrections: Vec::new(),
         }
     }
 

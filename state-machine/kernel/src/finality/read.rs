@@ -29,52 +29,6 @@ pub fn sealed_upto(records: &dyn Records, tenant: &TenantId, after: u64, limit: 
     Ok(upto)
 }
 
-/// Counts the users' QUARANTINED events. The stored count includes the register's blocks that lost a conflict, which
-/// need nobody's attention. No index lists those, so each change of that count has the register's events read again, in
-/// steps.
-#[derive(Default)]
-pub struct QuarantinedEvents {
-    /// The stored count when the latest search began.
-    all: u64,
-    /// The reserved tenants that the search has not finished, each with the position that it has reached.
-    unread: Vec<(TenantId, u64)>,
-    of_register: u64,
-    of_users: Option<u64>,
-}
-
-impl QuarantinedEvents {
-    /// The result of the latest finished search. Until there is one, all QUARANTINED events count.
-    pub fn of_users(&self) -> u64 {
-        self.of_users.unwrap_or(self.all)
-    }
-
-    /// Reads at most `limit` events, and returns whether the search has finished.
-    pub fn step(&mut self, ledger: &Ledger, records: &dyn Records, limit: usize) -> Result<bool, Fatal> {
-        let all = ledger.memory.counts.quarantined;
-        // Begin a new search if the count has changed.
-        if all != self.all && (all == 0 || self.unread.is_empty()) {
-            let reserved = ledger.tenants.keys().filter(|tenant| all > 0 && tenant.is_reserved());
-            (self.all, self.unread, self.of_register) = (all, reserved.map(|it| (it.clone(), 0)).collect(), 0);
-        }
-
-        // Read one page of one reserved tenant.
-        if let Some((tenant, after)) = self.unread.last_mut() {
-            let rows = ledger.events(records, tenant, *after, limit)?;
-            let is_counted = |record: &EventRecord| record.level == Level::Quarantined && !record.is_erased();
-            self.of_register += rows.iter().filter(|(_, record)| is_counted(record)).count() as u64;
-            match rows.last().filter(|_| rows.len() == limit) {
-                Some((seq, _)) => *after = *seq,
-                None => drop(self.unread.pop()),
-            }
-        }
-
-        if self.unread.is_empty() {
-            self.of_users = Some(self.all.saturating_sub(self.of_register));
-        }
-        Ok(self.unread.is_empty() && all == self.all)
-    }
-}
-
 /// The size and Merkle root of one cloud's log, as stored at this cloud.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Head {

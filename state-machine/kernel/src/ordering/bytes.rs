@@ -2,9 +2,7 @@
 
 use super::block::{Block, BlockId, Era, Header, Rank, Results, Term};
 use super::statement::{Signed, Statement};
-use crate::base::ids::{CloudId, EpochId, Hash, NodeId};
-use crate::base::opening::MAX_NODES_PER_CLOUD;
-use crate::base::signature::{PublicKey, Signature};
+use crate::base::ids::{EpochId, Hash};
 use crate::base::signer_set::{SignerSet, read_signatures, write_signatures};
 use crate::base::time::WallMillis;
 use crate::base::wire::{Reader, WireError, Writer};
@@ -94,32 +92,15 @@ impl Statement {
 
 impl Signed {
     pub(crate) fn bytes(&self) -> Vec<u8> {
-        let SignerSet { cloud, epoch, serial, keys, threshold, root_signature } = &self.signers;
         let out = self.statement.write(Writer::default()).u8(self.cloud as u8).raw(&self.epoch.0);
-
-        let out = out.lp(cloud.as_bytes()).u32(*epoch).u32(*serial).u32(*threshold);
-        let out = out.list(keys, |out, (node, key)| out.lp(node.as_bytes()).raw(&key.to_bytes()));
-        write_signatures(out.raw(&root_signature.0), &self.signatures).finish()
+        write_signatures(self.signers.write(out), &self.signatures).finish()
     }
 
     pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, WireError> {
         let statement = Statement::read(reader)?;
         let cloud = reader.u8()?.into();
         let epoch = EpochId(reader.array()?);
-
-        let signers = SignerSet {
-            cloud: reader.name(CloudId::MAX_BYTES)?,
-            epoch: reader.u32()?,
-            serial: reader.u32()?,
-            threshold: reader.u32()?,
-            keys: reader.list("keys", MAX_NODES_PER_CLOUD, read_key)?,
-            root_signature: Signature(reader.array()?),
-        };
+        let signers = SignerSet::read(reader)?;
         Ok(Self { statement, cloud, epoch, signers, signatures: read_signatures(reader)? })
     }
-}
-
-/// A signer set may name an invalid key beside those that sign. Refusing it here would void a liar's statements.
-fn read_key(reader: &mut Reader<'_>) -> Result<(NodeId, PublicKey), WireError> {
-    Ok((reader.name(NodeId::MAX_BYTES)?, PublicKey::unchecked(reader.array()?)))
 }

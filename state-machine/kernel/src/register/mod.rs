@@ -53,7 +53,7 @@ pub use legacy::Switch;
 pub use limits::Limit;
 pub use read::{Progress, admits, history, link_at, needing, object, objects, spec, version, why, written};
 #[doc(hidden)]
-pub use read::{block_and_rules, created_at, held_since, is_sealed, latest_rules};
+pub use read::{block_and_rules, changed_up_to, created_at, held_since, is_sealed, latest_rules};
 pub use read::{history_before, object_at, objects_under, rules_of};
 pub use rights::{delegates, is_signed_by_roots};
 #[doc(hidden)]

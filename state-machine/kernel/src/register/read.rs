@@ -160,6 +160,20 @@ pub fn objects(
     scan(records, &prefix, after, limit)
 }
 
+/// The objects that changed in the block of `last`, and in its ancestors above the height `after`.
+pub fn changed_up_to(records: &dyn Records, after: u64, last: &Object) -> Result<Vec<ObjectId>, Fatal> {
+    let mut changed = Vec::new();
+    let mut place = OUTCOMES.get(records, &last.change.0)?.map(|it| it.place);
+    for _ in after..last.height {
+        let Some(link) = place.map(|place| link_at(records, &place)).transpose()?.flatten() else { break };
+        for change in &link.changes {
+            changed.extend(OUTCOMES.get(records, &change.0)?.and_then(|it| it.result.ok()).unwrap_or_default());
+        }
+        place = Some(link.parent);
+    }
+    Ok(changed)
+}
+
 /// Like [`objects()`], for the objects of one kind whose names begin with `prefix.name`.
 pub fn objects_under(
     records: &dyn Records,

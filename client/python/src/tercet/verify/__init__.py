@@ -8,15 +8,16 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Literal
 
 from .armor import binary_certificate
 from .bundles import certificate_in, verify_bundle
 from .certificates import read_certificate, verify_certificate
-from .confirmers import verify_decisions
-from .encoding import Refused, read_json
+from .confirmers import proven_decisions, verify_decisions
+from .encoding import Record, Refused, read_json
+from .periods import verify_period
 from .positions import verify_position
 from .trust import Trust
 
@@ -24,6 +25,8 @@ __all__ = [
     "Audited",
     "Certified",
     "Outcome",
+    "Period",
+    "PeriodEvent",
     "Position",
     "Refused",
     "SignedDecision",
@@ -32,6 +35,7 @@ __all__ = [
     "certificate",
     "decisions",
     "load_trust",
+    "period",
     "position",
 ]
 
@@ -111,6 +115,33 @@ class Position:
     sealed_by: list[str]
 
 
+@dataclass(frozen=True)
+class PeriodEvent:
+    """An erased event has only its `position`. `supersedes` is a source and an id."""
+
+    position: int
+    outcome: Literal["confirmed", "rejected", "erased"]
+    source: str = ""
+    id: str = ""
+    attributes: dict[str, str] = field(default_factory=dict)
+    payload: bytes = b""
+    supersedes: tuple[str, str] | None = None
+    decisions: list[SignedDecision] = field(default_factory=list)
+
+
+@dataclass(frozen=True)
+class Period:
+    """All outcomes of a tenant between two snapshots. Check that the tenant and the times are those that you expect.
+
+    The times are in Unix milliseconds. `since` is None if the period begins with the audit log.
+    """
+
+    tenant: str
+    since: int | None
+    until: int
+    events: list[PeriodEvent]
+
+
 def load_trust(path: str | os.PathLike[str]) -> Trust:
     """Reads a cluster's `trust.json`. Raises `Refused` if it is malformed or a signature in it is wrong."""
     return Trust(read_json(Path(path).read_text(encoding="utf-8-sig", errors="replace")))
@@ -151,11 +182,8 @@ def decisions(data: bytes, trust: Trust, confirmers: Iterable[tuple[str, str]]) 
 
     `confirmers` has pairs of a cloud and a public key in hexadecimal. Do not take them from the file's sender.
     """
-    keys = {(cloud.strip(), key.strip().lower()) for cloud, key in confirmers}
-    if not keys or not all(cloud in trust.weights and re.fullmatch("[0-9a-f]{64}", key) for cloud, key in keys):
-        raise ValueError(f"name each confirmer by a cloud ({', '.join(trust.weights)}) and 64 hexadecimal digits")
-    proven = verify_decisions(data, trust, keys)
-    content, signed = proven["content"], [(it["decision"], it["key"]) for it in proven["decisions"]]
+    proven = verify_decisions(data, trust, _keys(trust, confirmers))
+    content = proven["content"]
     return Outcome(
         kind=proven["kind"],
         tenant=content["tenant"],
@@ -165,8 +193,37 @@ def decisions(data: bytes, trust: Trust, confirmers: Iterable[tuple[str, str]]) 
         content_type=content["content_type"],
         attributes=dict(content["attributes"]),
         payload=content["payload"],
-        decisions=[
-            SignedDecision(it["cloud"], it["verdict"], it["reason"], it["account"], it["at"], key) for it, key in signed
-        ],
+        decisions=list(map(_decision, proven["decisions"])),
         ignored=proven["ignored"],
     )
+
+
+def period(data: bytes, trust: Trust, confirmers: Iterable[tuple[str, str]] | None = None) -> Period:
+    """Verifies a file of `tercet audit export --month`, or raises `Refused`.
+
+    With `confirmers`, as for `decisions`, their keys must prove the outcome of each event.
+    """
+    keys = None if confirmers is None else _keys(trust, confirmers)
+    proven, events = verify_period(data, trust), []
+    for it in proven["items"]:
+        content, signed = it["content"], it["decisions"]
+        if content is None:
+            events.append(PeriodEvent(it["position"], "erased"))
+            continue
+        if keys is not None:
+            proven_decisions(content, it["outcome"] == "confirmed", signed, trust, keys)
+        rest = (dict(content["attributes"]), content["payload"], content["supersedes"], list(map(_decision, signed)))
+        events.append(PeriodEvent(it["position"], it["outcome"], content["key"][0], content["key"][1], *rest))
+    return Period(proven["tenant"], proven["first"] and proven["first"]["time"], proven["last"]["time"], events)
+
+
+def _keys(trust: Trust, confirmers: Iterable[tuple[str, str]]) -> set[tuple[str, str]]:
+    keys = {(cloud.strip(), key.strip().lower()) for cloud, key in confirmers}
+    if not keys or not all(cloud in trust.weights and re.fullmatch("[0-9a-f]{64}", key) for cloud, key in keys):
+        raise ValueError(f"name each confirmer by a cloud ({', '.join(trust.weights)}) and 64 hexadecimal digits")
+    return keys
+
+
+def _decision(signed: Record) -> SignedDecision:
+    it = signed["decision"]
+    return SignedDecision(it["cloud"], it["verdict"], it["reason"], it["account"], it["at"], signed["key"])

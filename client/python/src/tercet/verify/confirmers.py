@@ -76,6 +76,15 @@ def verify_decisions(data: bytes, trust: Trust, keys: Collection[tuple[str, str]
     found = [read_signed(r.text(16384)) for _ in r.count(36)]
     r.finish()
 
+    known = proven_decisions(content, level is not None, found, trust, keys)
+    kind = "confirmed" if level else "rejected"
+    return {"kind": kind, "level": level, "content": content, "decisions": known, "ignored": len(found) - len(known)}
+
+
+def proven_decisions(
+    content: Record, is_confirmed: bool, found: list[Record], trust: Trust, keys: Collection[tuple[str, str]]
+) -> list[Record]:
+    """The decisions that these keys have signed. They must prove the outcome."""
     known = [it for it in found if (it["decision"]["cloud"], it["key"]) in keys]
     subject = (*content["key"], content_hash(content).hex())
     parties: dict[tuple[str, str], str] = {}
@@ -87,10 +96,10 @@ def verify_decisions(data: bytes, trust: Trust, keys: Collection[tuple[str, str]
         for party in (("key", signed["key"]), ("account", decision["account"])):
             require(parties.setdefault(party, cloud) == cloud, "one account or key has decided for two clouds")
 
-    verdict, kind = ("confirm", "confirmed") if level else ("reject", "rejected")
+    verdict, kind = ("confirm", "confirmed") if is_confirmed else ("reject", "rejected")
     clouds = sorted({it["decision"]["cloud"] for it in known if it["decision"]["verdict"] == verdict})
     weight = sum(trust.weights[cloud] for cloud in clouds)
-    is_proven = weight >= trust.quorum if level else sum(trust.weights.values()) - weight < trust.quorum
+    is_proven = weight >= trust.quorum if is_confirmed else sum(trust.weights.values()) - weight < trust.quorum
     where = "only at " + " and ".join(clouds) if clouds else "at no cloud"
     require(is_proven, f"the confirmers' keys have {kind} this event {where}")
-    return {"kind": kind, "level": level, "content": content, "decisions": known, "ignored": len(found) - len(known)}
+    return known

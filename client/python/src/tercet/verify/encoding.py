@@ -54,9 +54,10 @@ def domain(name: bytes) -> bytes:
 
 
 class Reader:
-    def __init__(self, data: bytes, name: bytes) -> None:
+    def __init__(self, data: bytes, name: bytes | None) -> None:
         self.data, self.at = data, 0
-        require(self.lp(64) == b"tercet/v1/" + name, "the bytes do not begin with the domain " + name.decode())
+        if name is not None:
+            require(self.lp(64) == b"tercet/v1/" + name, "the bytes do not begin with the domain " + name.decode())
 
     def raw(self, n: int) -> bytes:
         require(self.at + n <= len(self.data), "the bytes end too early")

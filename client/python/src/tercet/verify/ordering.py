@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from .encoding import Reader, check_name, domain, lp, require, sha256
+from .encoding import Reader, Record, check_name, domain, lp, require, sha256
 from .trust import Trust, is_signed
 
 OFFER, ACCEPT = 2, 3
@@ -60,6 +60,17 @@ def read_block(r: Reader) -> Block:
     return Block(BlockId(term, height, sha256(domain(b"block") + r.data[start : r.at])), parent, time, items)
 
 
+def read_cloud_signature(r: Reader) -> tuple[str, int, Record, list[tuple[str, bytes]]]:
+    """Returns the cloud, its epoch's number, the signer set as a trust bundle has it, and the nodes' signatures."""
+    cloud, number, serial, threshold = check_name(r.text(32), 32), r.u32(), r.u32(), r.u32()
+    keys = [(r.text(48), r.hash().hex()) for _ in r.count(9)]
+    signers: Record = {"cloud": cloud, "threshold": threshold, "keys": keys, "root_signature": r.raw(64).hex()}
+    signers.update({"epoch": number, "serial": serial} if serial else {"number": number})
+    signatures = [(r.text(48), r.raw(64)) for _ in r.count(9)]
+    require(all(a[0] < b[0] for a, b in zip(signatures, signatures[1:])), "the signatures are not sorted by node")
+    return cloud, number, signers, signatures
+
+
 def read_block_statement(r: Reader, trust: Trust) -> Statement:
     """Reads and verifies a signed offer or accept."""
     start = r.at
@@ -68,12 +79,8 @@ def read_block_statement(r: Reader, trust: Trust) -> Statement:
     block = read_block_id(r)
     stated = r.data[start : r.at]
 
-    index, epoch, cloud = r.u8(), r.raw(16), check_name(r.text(32), 32)
-    number, serial, threshold = r.u32(), r.u32(), r.u32()
-    keys = [(r.text(48), r.hash().hex()) for _ in r.count(9)]
-    signers = {"cloud": cloud, "threshold": threshold, "keys": keys, "root_signature": r.raw(64).hex()}
-    signers.update({"epoch": number, "serial": serial} if serial else {"number": number})
-    signatures = [(r.text(48), r.raw(64)) for _ in r.count(9)]
+    index, epoch = r.u8(), r.raw(16)
+    cloud, number, signers, signatures = read_cloud_signature(r)
 
     require(list(trust.weights)[index : index + 1] == [cloud], "a statement names two clouds")
     is_known = trust.epochs.get((cloud, epoch), [None])[0] == number
@@ -87,6 +94,6 @@ def read_block_statement(r: Reader, trust: Trust) -> Statement:
     trust.as_of(term.root_serial).open(signers)
     _, nodes = trust.open(signers)
     message = domain(b"ordering") + trust.fed + lp(cloud.encode()) + epoch + stated
-    require(all(a[0] < b[0] for a, b in zip(signatures, signatures[1:])), "the signatures are not sorted by node")
-    require(is_signed([(threshold, nodes)], message, signatures), "a statement lacks its signer set's signatures")
+    is_valid = is_signed([(signers["threshold"], nodes)], message, signatures)
+    require(is_valid, "a statement lacks its signer set's signatures")
     return Statement(kind, block, cloud, epoch, r.data[start : r.at])

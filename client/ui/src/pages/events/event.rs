@@ -1,6 +1,6 @@
 //! One event: its level, each cloud's vote and decision, its contents, and its certificate and bundle as files.
 
-use super::{href, level_badges, look_up};
+use super::{href, level_badges, look_up, lookup, outcome_badges};
 use crate::health::State;
 use crate::prelude::*;
 use crate::view::EVERY;
@@ -8,6 +8,7 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use tercet::confirmers::EventAnswer;
 use tercet::exports::Proof;
+use tercet::lookup::Term;
 use tercet_api::events::{Envelope, Event, EventVote, is_final, level_name};
 use tercet_api::reason::Reason;
 use tercet_core::accounts::AccountId;
@@ -34,6 +35,11 @@ pub async fn page(view: &View, tenant: &TenantId, id: &str) -> Result<Page, Fail
         if let Some(refusal) = reads.best().err().filter(|_| reads.refusal_reason() == Some(Reason::Erased)) {
             return Ok(page(notice(Tone::Muted, prose(refusal.message.trim_start_matches("unknown_event: ")))));
         }
+        if source.is_empty()
+            && let Some(found) = lookup::if_any(view, tenant, Term::Id(id.to_owned())).await
+        {
+            return Ok(page(html! { (look_up(&view.tenants().await, tenant, id, source)) (found) }));
+        }
         let with = if source.is_empty() { "and no source" } else { "and source" };
         let missing = format!("No cloud has an event with this id {with}. It appears here as soon as one accepts it.");
         return Ok(page(html! { (look_up(&view.tenants().await, tenant, id, source)) (none(missing)) }));
@@ -55,8 +61,8 @@ pub async fn page(view: &View, tenant: &TenantId, id: &str) -> Result<Page, Fail
         }
     };
     let body = html! {
-        (warnings(event))
-        (card_with("Level", html! { span #level { (level_badges(event.level, event.marks)) } }, steps(event.level)))
+        (warnings(tenant, &answer))
+        (card_with("Level", html! { span #level { (outcome_badges(event.level, event.marks, answer.sequel.rejected)) } }, steps(event.level)))
         (card("Votes", votes(view, event, &reads)))
         @if let Some(decisions) = decisions(view, &answer, &reads) { (card("Decisions", decisions)) }
         @for (index, envelope) in event.contents.iter().enumerate() {
@@ -91,12 +97,18 @@ fn steps(level: Level) -> Html {
     }
 }
 
-fn warnings(event: &Event) -> Html {
+fn warnings(tenant: &TenantId, EventAnswer { event, sequel, .. }: &EventAnswer) -> Html {
     html! {
+        @for key in &sequel.corrected_by {
+            (notice(Tone::Info, html! { "Corrected by " (link(href(tenant, key.id(), key.source()), key.id())) "." }))
+        }
+        @if sequel.withdrawn { (notice(Tone::Info, "Its submitter has withdrawn it.")) }
         @if event.marks.conflict {
             (notice(Tone::Bad, prose("Two different contents are FINAL, because a cloud lied. Choose one with `tercet event decide`.")))
+        } @else if sequel.rejected {
+            (notice(Tone::Muted, "It was rejected, and will never count."))
         } @else if event.level == Level::Quarantined {
-            (notice(Tone::Bad, prose("The clouds voted for different contents, or rejected it; see `tercet event contents`.")))
+            (notice(Tone::Bad, prose("The clouds voted for different contents; see `tercet event contents`.")))
         }
         @if event.marks.review {
             (notice(Tone::Warn, html! {

@@ -1,19 +1,19 @@
-//! The Events page: a tenant's latest events and the look-up by id. `event` shows one event, `waiting` those that wait for a
-//! decision, and `evidence` the proofs of lies.
+//! The Events page: a tenant's latest events and the look-up by id. `event` shows one event, `lookup` those of a subject,
+//! `waiting` those that wait for a decision, and `evidence` the proofs of lies.
 
 mod event;
 mod evidence;
 mod latest;
+mod lookup;
 mod waiting;
 
 pub use waiting::{landing, plan_decide};
 
 use crate::prelude::*;
 use crate::view::EVERY;
-use tercet_api::events::{EventListing, EventPage, EventSummary, level_name};
-use tercet_core::confirmers::SOURCE;
+use tercet_api::events::{EventListing, EventPage, level_name};
 use tercet_core::events::{Level, Marks};
-use tercet_core::ids::{Tag, TenantId};
+use tercet_core::ids::TenantId;
 use tercet_core::tenants::Confirm;
 use tercet_core::time::WallMillis;
 
@@ -43,11 +43,12 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
     let all_tabs = [latest].into_iter().chain(waiting).chain(by_level);
     let body = html! {
         // On a phone, the form would push the first waiting event off the screen.
-        @if let Some(tenant) = tenant.as_ref().filter(|_| !is_waiting) { (look_up(&tenants, tenant, "", "")) }
+        @if let Some(tenant) = tenant.as_ref().filter(|_| !is_waiting) { (look_up(&tenants, tenant, "", "")) (lookup::form(tenant, view)) }
         (tabs(all_tabs.chain([("Evidence", base.with("tab", "evidence"), is_evidence)])))
         @match (&tenant, level) {
             _ if is_evidence => (evidence::list(view).await?),
             (Some(tenant), _) if is_waiting => (waiting::list(view, tenant).await?),
+            (Some(tenant), _) if view.exact("subject").is_some() => (lookup::by_subject(view, tenant, view.exact("subject").unwrap_or_default()).await?),
             (Some(tenant), Some(level)) => (at_level(view, tenant, level).await?),
             (Some(tenant), None) => (newest(view, tenant).await?),
             (None, _) => (empty("There is no tenant that you may read.", "tercet tenant create NAME")),
@@ -167,27 +168,26 @@ fn rows(view: &View, tenant: &TenantId, listing: &EventListing) -> Html {
         @for event in &listing.page.events {
             @let details = listing.details.iter().find(|it| it.seq == event.seq);
             tr {
-                td { (link(href(tenant, &event.id, &event.source), label(event))) }
-                td { (level_badges(event.level, event.marks)) }
+                td { (link(href(tenant, &event.id, &event.source), &event.id)) }
+                td { (outcome_badges(event.level, event.marks, details.is_some_and(|it| it.rejected))) }
                 td { @if let Some(time) = details.and_then(|it| WallMillis::from_rfc3339(&it.time)) { (view.ago(time)) } }
                 td { @if let Some(kind) = details.and_then(|it| it.kind.as_ref()) { (name(kind)) } }
+                td { @if let Some(subject) = details.and_then(|it| it.subject.as_ref()) { (name(subject)) } }
                 td { (name(&event.source)) }
                 td.muted { @if let Some(content) = event.content_hash { (hash(content)) } }
                 td.num.muted { (number(event.seq)) }
             }
         }
     };
-    table("Events", &["Id", "Level", "Time", "Type", "Source", "Content hash", ">Position"], rows)
-}
-
-/// The id of a confirmer's decision is a tag and a cloud, which would push the other columns off the screen.
-fn label(event: &EventSummary) -> String {
-    let parts = event.id.split_once('/').filter(|(tag, _)| event.source == SOURCE && tag.parse::<Tag>().is_ok());
-    parts.map_or_else(|| event.id.clone(), |(tag, cloud)| format!("{tag:.8}…/{cloud}"))
+    table("Events", &["Id", "Level", "Time", "Type", "Subject", "Source", "Content hash", ">Position"], rows)
 }
 
 fn href(tenant: &TenantId, id: &str, source: &str) -> Href {
     Href::to("events").with("tenant", tenant).with("id", id).with("source", source)
+}
+
+fn outcome_badges(level: Level, marks: Marks, is_rejected: bool) -> Html {
+    if is_rejected { badge(Tone::Bad, "rejected") } else { level_badges(level, marks) }
 }
 
 fn level_badges(level: Level, marks: Marks) -> Html {

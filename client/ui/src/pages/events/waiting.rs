@@ -12,7 +12,7 @@ use tercet::confirmers::{Choice, EventAnswer, Reviewer, Verdict, WaitingEvent, W
 use tercet::events::Wait;
 use tercet::feed::EventContent;
 use tercet::objects::{Author, parse_spec};
-use tercet::standing::{AUDITED, Standing};
+use tercet::standing::{AUDITED, Standing, outvoted};
 use tercet::terminal::visible;
 use tercet_api::events::{is_final, level_name};
 use tercet_api::objects::Objects;
@@ -120,17 +120,22 @@ fn rows(view: &View, cloud: &CloudId, page: &WaitingPage, may_decide: bool) -> H
                         @if !event.key.source().is_empty() { span.muted { (name(event.key.source())) } }
                         @if let Some(time) = WallMillis::from_rfc3339(&event.created_at) { span.muted.small.end { (view.ago(time)) } }
                     }
-                    p.mono.small { (text(preview(&payload(&event.content()).1))) }
+                    pre.whole dir="ltr" { (visible(&escape_lines(&payload(&event.content()).1))) }
                     (related(event))
                     @if let Some(why) = event.why_offered() { (notice(Tone::Warn, why)) }
-                    @if may_decide { div.row { (button(event, "confirm", "Confirm")) (button(event, "reject", "Reject")) } }
+                    @if may_decide {
+                        div.row {
+                            @if event.must_reject.is_none() { (button(event, "confirm", "Confirm")) }
+                            (button(event, "reject", "Reject"))
+                        }
+                    }
                 }
             }
         }
     }
 }
 
-/// The other confirmers' decisions on an event, and its corrections.
+/// The other confirmers' decisions on an event, its corrections, and why it can only be rejected.
 fn related(event: &WaitingEvent) -> Html {
     html! {
         @for decision in &event.decisions {
@@ -140,9 +145,10 @@ fn related(event: &WaitingEvent) -> Html {
         @for correction in &event.superseded_by {
             (notice(Tone::Warn, html! {
                 "Superseded by " (link(href(&event.tenant, &correction.id, &correction.source), &correction.id)) ": "
-                span.mono { (text(preview(&payload(correction).1))) } ". If you confirm this one, both can become FINAL."
+                span.mono { (text(preview(&payload(correction).1))) }
             }))
         }
+        @if let Some(why) = &event.must_reject { (notice(Tone::Warn, text(format!("It is {why}, so it can only be rejected.")))) }
     }
 }
 
@@ -189,6 +195,9 @@ pub async fn plan_decide(view: &View) -> Result<Plan, Failure> {
     let reviewer = reviewer(view, &client, &tenant, &cloud, has_confirmers.then(|| view.author()).transpose()?)?;
     reviewer.expect_confirmer().await?;
     let event = reviewer.event(&key, view.parsed("content")?).await?;
+    if let Some(why) = event.must_reject.as_ref().filter(|_| verdict == Verdict::Confirm) {
+        return Err(Failure::invalid(format!("Event {} is {}, so it can only be rejected.", inert(id), inert(why))));
+    }
     let body = html! {
         p {
             "Cloud " b { (cloud.as_str()) } @if verdict == Verdict::Confirm { " votes for" } @else { " votes against" }
@@ -199,12 +208,18 @@ pub async fn plan_decide(view: &View) -> Result<Plan, Failure> {
         (content(&event))
     };
     let back = Href::to("events").with("tenant", &tenant).with("tab", "waiting").with("cloud", &cloud);
-    let (title, confirm, choice) = (format!("{verb} {id}"), format!("{verb} at {cloud}"), event.choice(verdict, ""));
-    let run = move |reason| async move {
-        let choice = Choice { reason, ..choice };
+    let (title, confirm) = (format!("{verb} {id}"), format!("{verb} at {cloud}"));
+    let choice = event.choice(verdict, event.must_reject.clone().unwrap_or_default());
+    let run = move |reason: String| async move {
+        let choice = if reason.is_empty() { choice } else { Choice { reason, ..choice } };
         reviewer.decide(std::slice::from_ref(&choice)).await?.into_iter().collect::<Result<(), _>>()?;
-        let key = inert(&key.to_string());
-        Ok(format!("Cloud {cloud} reports that it has {done} {key}. {}", outcome(&client, &tenant, &choice).await))
+
+        let done = format!("Cloud {cloud} reports that it has {done} {}", inert(&key.to_string()));
+        let (level, says) = outcome(&client, &tenant, &choice).await;
+        match level.and_then(|level| outvoted(verdict, level)) {
+            Some(outvoted) => Err(Failure::invalid(format!("{done}, but {outvoted}."))),
+            None => Ok(format!("{done}. {says}")),
+        }
     };
     let plan = Plan::new(title, body, confirm, run).back(back);
     Ok(if has_confirmers { plan } else { plan.without_reason() })
@@ -226,25 +241,28 @@ fn content(event: &WaitingEvent) -> Html {
 }
 
 /// The level that a quorum reports after a vote, and the clouds whose votes a PENDING event lacks.
-async fn outcome(client: &Client, tenant: &TenantId, choice: &Choice) -> String {
+async fn outcome(client: &Client, tenant: &TenantId, choice: &Choice) -> (Option<Level>, String) {
     let (key, standing) = (&choice.event, Standing::read(client, tenant, &choice.event).await);
     if standing.is_decided() {
         drop(client.wait_for_quorum(tenant, key, None, (Wait::Final, AUDITED)).await);
     }
     let read = |cloud: OneCloud| async move { cloud.event_with_confirmation(tenant, key).await };
-    let part = |EventAnswer { event, .. }: &EventAnswer| {
+    let part = |EventAnswer { event, sequel, .. }: &EventAnswer| {
         let level = if is_final(event.level) { Level::Final } else { event.level };
         let is_other = level == Level::Final && event.content_hash.is_some_and(|it| it != choice.content_hash);
-        Some((level, is_other))
+        Some((level, is_other, sequel.rejected))
     };
     let patient = client.with_patience(Patience::interactive(LOOK));
-    match patient.quorum_by("the level", read, part).await.map(|(agreed, _)| agreed.into_inner()) {
-        Err(_) => "No two clouds agree on its level now.".into(),
-        Ok((_, true)) => "Another content of it is FINAL.".into(),
-        Ok((Level::Pending, _)) => match standing.awaited() {
-            Some(awaited) => format!("It is PENDING, and waits for {awaited}."),
-            None => "It is PENDING until the clouds have audited each other.".into(),
-        },
-        Ok((level, _)) => format!("It is {}.", level_name(level)),
-    }
+    let Ok((agreed, _)) = patient.quorum_by("the level", read, part).await else {
+        return (None, "No two clouds agree on its level now.".into());
+    };
+    let (level, is_other, is_rejected) = agreed.into_inner();
+    let says = match (level, standing.awaited()) {
+        _ if is_other => return (None, "Another content of it is FINAL.".into()),
+        _ if is_rejected => "It is rejected, and will never count.".into(),
+        (Level::Pending, Some(awaited)) => format!("It is PENDING, and waits for {awaited}."),
+        (Level::Pending, None) => "It is PENDING until the clouds have audited each other.".into(),
+        (level, _) => format!("It is {}.", level_name(level)),
+    };
+    (Some(level), says)
 }

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tercet_core::alerts::Severity;
 use tercet_core::ids::TenantId;
+use tercet_core::index::{self, MAX_CONTESTED};
 use tercet_core::leases::{ABANDONED, Change, Lease, Scope, What};
 use tercet_core::queues::{QueueName, Stage};
-use tercet_core::read::QuarantinedEvents;
 use tercet_core::records::Fatal;
 use tercet_core::tenants::{Confirm, Tenant};
 use tercet_core::time::WallMillis;
@@ -27,9 +27,6 @@ const LASTING: Duration = Duration::from_secs(120);
 const EXPIRED_FOR: Duration = Duration::from_secs(3600);
 /// How far back a role's history is searched for the latest release.
 const RECENT_CHANGES: u64 = 16;
-/// One round reads at most so many runs of the register's events, of so many each, to tell its conflicts from users' events.
-const RUNS_PER_ROUND: usize = 32;
-const RUN_EVENTS: usize = 32;
 pub const VACANT: &str = "vacant";
 
 #[derive(Default)]
@@ -40,7 +37,8 @@ pub struct Attention {
     local: BTreeSet<String>,
     /// Whether there is a role, a queue or a full quota.
     has_subjects: bool,
-    quarantined: QuarantinedEvents,
+    /// The number of events that are QUARANTINED without being rejected, and when it was read.
+    contested: Option<(usize, Instant)>,
     /// For each queue with targets, its number of expired messages, and when this leader last saw it rise.
     expired: BTreeMap<QueueName, (u64, Option<Instant>)>,
 }
@@ -53,10 +51,18 @@ impl Controller for Attention {
                 self.scan(round.replica, round.now)?;
             }
             round.alerts.extend(self.found.iter().cloned());
-            let is_counted = self.count_quarantined(round.replica)?;
-            let count = self.quarantined.of_users();
+
+            // While there is none, looking costs one read, and a new one must be seen before the cloud sleeps.
+            let count = match self.contested.filter(|(count, at)| *count > 0 && at.elapsed() < SCAN_EVERY) {
+                Some((count, _)) => count,
+                None => {
+                    let count = round.replica.read(|view| index::contested(view.state, view.records))?;
+                    self.contested.insert((count, Instant::now())).0
+                }
+            };
             round.alerts.extend(quarantined(count));
-            round.is_active |= self.has_subjects || !is_counted || count > 0;
+            let is_counting = round.replica.read(|view| Ok(view.state.index().has_unread()))?;
+            round.is_active |= self.has_subjects || is_counting || count > 0;
             Ok(())
         })
     }
@@ -75,16 +81,6 @@ pub async fn changed_counts(replica: &Replica, known: &mut (u64, usize)) {
 }
 
 impl Attention {
-    /// Continues to count the users' QUARANTINED events, and returns whether that is done.
-    fn count_quarantined(&mut self, replica: &Replica) -> Result<bool, Fatal> {
-        for _ in 0..RUNS_PER_ROUND {
-            if replica.read(|view| self.quarantined.step(view.state, view.records, RUN_EVENTS))? {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
     /// A message with targets ends once all have acknowledged it, so one that expires has missed a target. Other queues lose only
     /// what their publishers gave a `ttl`.
     fn find_expired(&mut self, view: &View<'_>) {
@@ -173,10 +169,11 @@ fn vacancy(view: &View<'_>, lease: &Lease) -> Result<Option<String>, Fatal> {
 }
 
 /// The count is part of the text, so that a further event ends an acknowledgement.
-fn quarantined(count: u64) -> Option<Raised> {
+fn quarantined(count: usize) -> Option<Raised> {
     let says = format!(
-        "{count} event{} QUARANTINED, and will never become FINAL; see `tercet event list --level quarantined` for each tenant, \
+        "{count}{} event{} QUARANTINED, and will never become FINAL; see `tercet event list --level quarantined` for each tenant, \
          submit again under a new id what is still wanted, and then erase them or acknowledge this alert",
+        if count == MAX_CONTESTED { " or more" } else { "" },
         if count == 1 { " is" } else { "s are" }
     );
     (count > 0).then(|| Raised::new("events", "quarantined", Severity::Low, says).after(LASTING))

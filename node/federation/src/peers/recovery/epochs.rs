@@ -34,7 +34,7 @@ async fn introduce(shared: &Shared, mut openings: Vec<Opening>) {
 
 /// Introduces the new epochs that cloud `by` has shown, in the order of their numbers. Returns those that must wait, for
 /// an approval or for the replacement of their cloud. `approval` is the one that `by` has shown, if any.
-pub(super) async fn introduce_shown(
+pub(in crate::peers) async fn introduce_shown(
     shared: &Shared,
     by: &CloudId,
     mut openings: Vec<Opening>,

@@ -1,9 +1,9 @@
-//! The two reads behind the feed. A node neither orders nor filters them: the client does, on what two clouds agree on.
+//! The reads behind the feed. A node neither orders nor filters them: the client does, on what two clouds agree on.
 
 use super::audit_log::{MAX_SCANNED, READ_RUN, expect_not_rewound, settled_size};
 use crate::error::Problem;
 use crate::request::{Params, Search, read_json};
-use crate::resources::finality::erasure::erased_entry;
+use crate::resources::metrics::{Measure, Seconds};
 use crate::routes::{Routes, routes};
 use crate::waits::{MAX_WAIT, MAX_WAITERS};
 use crate::{Context, Stopping};
@@ -11,19 +11,26 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::HeaderMap;
+use prometheus_client::registry::Registry;
 use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_api::audit_log::Cursor;
-use tercet_api::feed::{ContentsAnswer, ContentsRequest, CutEnd, IndexEntry, IndexPage};
+use tercet_api::erasure::ErasedEntry;
+use tercet_api::feed::{
+    ContentsAnswer, ContentsRequest, CutEnd, DecisionsAtPositions, ErasureNotice, IndexEntry, IndexPage,
+};
 use tercet_api::feed::{MAX_CONTENTS_BYTES, MAX_PAGE, size_of_content};
 use tercet_api::schemas::Name;
-use tercet_core::audit::{self, Found, StoredCut};
+use tercet_core::audit::outcomes::{self, Outcome};
+use tercet_core::audit::{self, StoredCut};
 use tercet_core::content::Content;
-use tercet_core::decision::{self, Decision};
-use tercet_core::erasure::Cause;
+use tercet_core::events::Level;
 use tercet_core::ids::TenantId;
 use tercet_core::records::Fatal;
+use tercet_core::register::LINKS;
+use tercet_core::time::WallMillis;
+use tercet_core::transparency::Leaf;
 use tercetd_federation::domains::audit::cursors::Cursors;
 use tercetd_raft::View;
 use tokio::time::sleep;
@@ -31,6 +38,8 @@ use utoipa::IntoParams;
 
 /// Room for the most positions, each of twenty digits.
 const MAX_POSITIONS_BODY_BYTES: usize = 32 << 10;
+/// How many of this cloud's votes after the last cut are searched for the feed's lag.
+const MAX_LAG_LEAVES: u64 = 128;
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -43,6 +52,9 @@ pub struct IndexSearch {
     /// End before the first provisional cut.
     #[serde(default)]
     settled: bool,
+    /// Also list rejections, and notices of later erasures.
+    #[serde(default)]
+    outcomes: bool,
     /// Give an empty page whose cursor is at the end of the log.
     #[serde(default)]
     end: bool,
@@ -53,7 +65,36 @@ pub struct IndexSearch {
 }
 
 pub fn routes() -> Routes {
-    routes![index(Viewer): [NotLeader, NoLeader, StaleToken], contents(Viewer)]
+    routes![index(Viewer): [NotLeader, NoLeader, StaleToken], contents(Viewer), decisions(Viewer)].measure(measure)
+}
+
+fn measure(registry: &mut Registry) -> Measure {
+    let lag = Seconds::default();
+    registry.register("feed_lag_seconds", "How long a FINAL event has waited for a cut of the audit log", lag.clone());
+    Box::new(move |context| {
+        let since = context.api.replica.read(|view| unlisted_since(&view))?;
+        lag.set(since.map_or(0, |since| context.api.env.wall.now().0.saturating_sub(since.0)) as f64 / 1000.0);
+        Ok(())
+    })
+}
+
+/// Since when the first FINAL event of this cloud's log has been missing from the audit log, at the earliest.
+fn unlisted_since(View { state, records, .. }: &View<'_>) -> Result<Option<WallMillis>, Fatal> {
+    let (Some(head), last) = (state.head(state.me()), audit::last_cut(*records)?) else { return Ok(None) };
+    let (from, cut_at) = last.map_or((0, WallMillis(0)), |it| (it.cut.size_of(&head.epoch), it.time));
+    for index in from..head.size.min(from + MAX_LAG_LEAVES) {
+        let Some(Leaf::Vote(vote)) = state.leaf(*records, state.me(), index)? else { continue };
+        let Some(record) = state.record_of(*records, &vote.tag)?.filter(|it| it.level >= Level::Final) else {
+            continue;
+        };
+
+        // A cut's own proposal waits for the next event.
+        let is_users = record.key.as_ref().is_some_and(|(tenant, _)| tenant.as_str() != LINKS);
+        if is_users && audit::position(*records, &vote.tag)?.is_none() {
+            return Ok(Some(state.body(*records, &record, 0)?.envelope.created_at.max(cut_at)));
+        }
+    }
+    Ok(None)
 }
 
 /// Lists a tenant's part of the audit log with the attributes by which the feed orders and filters it. Honest clouds give the same
@@ -68,7 +109,7 @@ pub async fn index(
     Search(search): Search<IndexSearch>,
     stopping: Stopping,
 ) -> Result<Json<IndexPage>, Problem> {
-    let IndexSearch { mut after, settled, .. } = search;
+    let IndexSearch { mut after, settled, outcomes, .. } = search;
     if after.position > 0 && after.fingerprint.is_none() {
         return Err(Problem::invalid("after must be a cursor, such as 14-000000a3f09c51d2"));
     }
@@ -95,7 +136,7 @@ pub async fn index(
     page.cursor = after;
     while page.cursor.position < scan_end {
         let before = page.cursor;
-        let read = || replica.read(|view| read_run(&view, &tenant, (scan_end, settled_end), &mut page));
+        let read = || replica.read(|view| read_run(&view, (&tenant, outcomes), (scan_end, settled_end), &mut page));
         context.walks.take_turn(replica, read).await?;
         if page.cursor == before {
             break;
@@ -139,30 +180,44 @@ async fn until_news(context: &Context, after: Cursor, settled: bool) -> Result<(
 }
 
 /// Appends the next entries of one cut to the page. It does not advance if the page is full, or this cloud lacks the next event.
-fn read_run(view: &View<'_>, tenant: &TenantId, (end, settled): (u64, u64), page: &mut IndexPage) -> Result<(), Fatal> {
+fn read_run(
+    view: &View<'_>,
+    (tenant, all_outcomes): (&TenantId, bool),
+    (end, settled): (u64, u64),
+    page: &mut IndexPage,
+) -> Result<(), Fatal> {
     // A page must not join the runs of two branches of the log.
     let mut cursors = Cursors::default();
     let mut position = page.cursor.position;
-    if cursors.at(view, position)? != Some(page.cursor) || page.cuts.len() == MAX_PAGE {
+    if cursors.at(view, position)? != Some(page.cursor) || page.cuts.len() == MAX_PAGE || page.notices.len() >= MAX_PAGE
+    {
         return Ok(());
     }
     let Some(cut) = audit::cut_at(view.records, position)? else { return Ok(()) };
 
+    let may_be_named = all_outcomes && outcomes::has_requests(view.records, tenant)?;
     let count = (end.min(cut.cut.size) - position).min(READ_RUN as u64);
     for entry in audit::entries(view.records, position, count as usize)? {
         if page.entries.len() + page.erased.len() == MAX_PAGE {
             break;
         }
-        match audit::body_if(view.state, view.records, &entry, |of| of == tenant)? {
-            Found::Body(body) if is_in_feed(view, &body.content) => {
-                page.entries.push(IndexEntry::new(position, &body.content, superseded_in(view, &cut, &body.content)?));
+        let outcome = outcomes::outcome(view.state, view.records, tenant, (position, &entry), all_outcomes)?;
+        match &outcome {
+            Outcome::Confirmed(content) | Outcome::Rejected(content)
+                if Context::may_show(tenant, &content.key).is_ok() =>
+            {
+                let mut listed = IndexEntry::new(position, content, superseded_in(view, &cut, content)?);
+                listed.rejected = matches!(outcome, Outcome::Rejected(_));
+                page.entries.push(listed);
+
+                if let Some(tag) = may_be_named.then(|| view.state.tag(tenant, &content.key)).flatten() {
+                    let order = outcomes::requested_before(view.records, tenant, &cut, (position, &tag))?;
+                    page.notices.extend(order.map(|it| ErasureNotice::new(position, it)));
+                }
             }
-            Found::Body(_) | Found::Unwanted => {}
-            Found::Missing => match erased_entry(view, position, &entry.tag)? {
-                Some(it) if it.tenant == *tenant && it.erased.cause != Cause::DeletedSecret => page.erased.push(it),
-                Some(_) => {}
-                None => break,
-            },
+            Outcome::Erased(marker) => page.erased.push(ErasedEntry::new(position, entry.tag, marker.clone())),
+            Outcome::Missing => break,
+            _ => {}
         }
         position += 1;
     }
@@ -170,15 +225,12 @@ fn read_run(view: &View<'_>, tenant: &TenantId, (end, settled): (u64, u64), page
     page.cursor = cursors.at(view, position)?.unwrap_or(page.cursor);
     if position == cut.cut.size {
         page.cuts.push(CutEnd::new(page.cursor, position > settled));
+        if all_outcomes && view.state.erasure().is_used() {
+            let orders = outcomes::ordered_with(view.state, view.records, tenant, &cut)?;
+            page.notices.extend(orders.into_iter().map(|it| ErasureNotice::new(position - 1, it)));
+        }
     }
     Ok(())
-}
-
-/// The decisions of confirmers and operators are Tercet's own events. An event that only has their source is a user's.
-fn is_in_feed(view: &View<'_>, content: &Content) -> bool {
-    let Content { tenant, key, .. } = content;
-    let is_operators = key.source() == decision::SOURCE && Decision::read(content).is_some();
-    !view.state.is_decision(tenant, key) && !is_operators && Context::may_show(tenant, key).is_ok()
 }
 
 /// The position in this cut of the event that a content supersedes. A tag keeps its position after an erasure.
@@ -189,7 +241,7 @@ fn superseded_in(view: &View<'_>, cut: &StoredCut, content: &Content) -> Result<
     Ok(audit::position(view.records, &tag)?.filter(|position| (cut.first..cut.cut.size).contains(position)))
 }
 
-/// Returns the contents of a tenant's events at these positions of the audit log.
+/// Returns the contents of a tenant's events at these positions of the audit log. That of a rejection is the rejected event's.
 #[utoipa::path(
     post, path = "/v1/tenants/{tenant}/audit/contents", tag = "audit",
     params(("tenant" = Name, Path)), request_body = ContentsRequest, responses((status = 200, body = ContentsAnswer)),
@@ -200,22 +252,57 @@ pub async fn contents(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<ContentsAnswer>, Problem> {
-    let ContentsRequest { positions } = read_json(&headers, body, MAX_POSITIONS_BODY_BYTES).await?;
+    let (mut answer, mut bytes) = (ContentsAnswer::default(), 0);
+    let add = |_: &View<'_>, content: Content| {
+        bytes += size_of_content(&content);
+        answer.contents.push((&content).into());
+        Ok(bytes < MAX_CONTENTS_BYTES)
+    };
+    for_each_content(&context, &tenant, read_json(&headers, body, MAX_POSITIONS_BODY_BYTES).await?, add).await?;
+    Ok(Json(answer))
+}
+
+/// Returns the confirmers' decisions on a tenant's events at these positions of the audit log, as far as this cloud has them.
+#[utoipa::path(
+    post, path = "/v1/tenants/{tenant}/audit/decisions", tag = "audit",
+    params(("tenant" = Name, Path)), request_body = ContentsRequest, responses((status = 200, body = DecisionsAtPositions)),
+)]
+pub async fn decisions(
+    State(context): State<Arc<Context>>,
+    Params(tenant): Params<TenantId>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<DecisionsAtPositions>, Problem> {
+    let mut answer = DecisionsAtPositions::default();
+    let add = |view: &View<'_>, content: Content| {
+        let signed = outcomes::decisions_on(view.state, view.records, &content)?;
+        answer.decisions.push(signed.into_iter().map(|it| it.decision).collect());
+        Ok(true)
+    };
+    for_each_content(&context, &tenant, read_json(&headers, body, MAX_POSITIONS_BODY_BYTES).await?, add).await?;
+    Ok(Json(answer))
+}
+
+/// Passes on the contents at these positions, until one is missing or `take` returns false.
+async fn for_each_content(
+    context: &Context,
+    tenant: &TenantId,
+    ContentsRequest { positions }: ContentsRequest,
+    mut take: impl FnMut(&View<'_>, Content) -> Result<bool, Fatal>,
+) -> Result<(), Problem> {
     if positions.len() > MAX_PAGE {
         return Err(Problem::invalid(format!("a request has at most {MAX_PAGE} positions; split it")));
     }
-    context.tenant(&tenant).await?;
+    context.tenant(tenant).await?;
 
     let replica = &context.api.replica;
-    let mut answer = ContentsAnswer::default();
-    let mut bytes = 0;
     for run in positions.chunks(READ_RUN) {
         let read_run = |view: View<'_>| {
             for position in run {
-                let content = content_at(&view, &tenant, *position)?;
-                let Some(content) = content.filter(|_| bytes < MAX_CONTENTS_BYTES) else { return Ok(false) };
-                bytes += size_of_content(&content);
-                answer.contents.push((&content).into());
+                let Some(content) = content_at(&view, tenant, *position)? else { return Ok(false) };
+                if !take(&view, content)? {
+                    return Ok(false);
+                }
             }
             Ok(true)
         };
@@ -223,7 +310,7 @@ pub async fn contents(
             break;
         }
     }
-    Ok(Json(answer))
+    Ok(())
 }
 
 fn content_at(view: &View<'_>, tenant: &TenantId, position: u64) -> Result<Option<Content>, Fatal> {
@@ -231,8 +318,8 @@ fn content_at(view: &View<'_>, tenant: &TenantId, position: u64) -> Result<Optio
         return Ok(None);
     }
     let Some(entry) = audit::entries(view.records, position, 1)?.pop() else { return Ok(None) };
-    Ok(match audit::body_if(view.state, view.records, &entry, |of| of == tenant)? {
-        Found::Body(body) if Context::may_show(tenant, &body.content.key).is_ok() => Some(body.content),
+    Ok(match outcomes::outcome(view.state, view.records, tenant, (position, &entry), true)? {
+        Outcome::Confirmed(it) | Outcome::Rejected(it) if Context::may_show(tenant, &it.key).is_ok() => Some(*it),
         _ => None,
     })
 }

@@ -4,6 +4,7 @@ pub mod anchors;
 pub mod audit_log;
 pub mod bundles;
 pub mod feed;
+pub mod periods;
 pub mod snapshots;
 
 use crate::routes::Routes;
@@ -14,5 +15,6 @@ pub fn routes() -> Routes {
         .and(audit_log::routes())
         .and(bundles::routes())
         .and(feed::routes())
+        .and(periods::routes())
         .and(snapshots::routes())
 }

@@ -1,10 +1,10 @@
 //! Batch submission. A batch becomes one command, so it costs one Raft round, and a batch signature costs one verification. Each event
 //! gets its own result.
 
-use super::events::{Verifier, expect_no_misspelt_correction};
+use super::events::{Verifier, check_attributes};
 use super::forms::{BATCH, JSON};
 use super::respelled::Spelled;
-use super::view;
+use super::{corrections, view};
 use crate::error::Problem;
 use crate::request::{Params, Search, media_type, unsupported};
 use crate::routes::{Routes, routes};
@@ -71,30 +71,32 @@ pub async fn submit_batch(
     };
     let keys: Vec<_> = events.iter().flatten().map(|(_, content, _)| &content.key).collect();
     let mut over_quota = context.over_quota(&known, &keys)?.into_iter();
+    let mut check = |(hash, content, signature): (Hash, Content, Option<TenantSignature>)| {
+        over_quota.next().flatten().map_or(Ok(()), Err)?;
+        check_attributes(&known, &content)?;
+        if !is_verified {
+            verifier.check(&hash, signature.as_ref())?;
+        }
+        Ok((hash, Spelled::new(&content, hash), Submission { content, signature }))
+    };
+    let events: Vec<Result<_, Problem>> = events.into_iter().map(|event| event.and_then(&mut check)).collect();
+    drop(turn);
+
+    let contents = Vec::from_iter(events.iter().flatten().map(|(.., item)| &item.content));
+    let mut refusals = corrections::refusals(&context, &stopping, &known, &contents).await?.into_iter();
     let count = events.len();
     let (mut items, mut said, mut results) =
         (Vec::with_capacity(count), Vec::with_capacity(count), Vec::with_capacity(count));
     for event in events {
-        let checked = event.and_then(|(hash, content, signature)| {
-            over_quota.next().flatten().map_or(Ok(()), Err)?;
-            expect_no_misspelt_correction(&content)?;
-            if !is_verified {
-                verifier.check(&hash, signature.as_ref())?;
-            }
+        // The result of an admitted event is completed later from the receipts, which come in the same order.
+        results.push(event.and_then(|(hash, spelled, submission)| {
+            refusals.next().flatten().map_or(Ok(()), Err)?;
             said.push(hash);
-            Ok((Spelled::new(&content, hash), Submission { content, signature }))
-        });
-        match checked {
-            // The result of this event is completed later from the receipts, which come in the same order.
-            Ok((spelled, submission)) => {
-                results.push(Ok(spelled));
-                items.push(submission);
-            }
-            Err(problem) => results.push(Err(problem)),
-        }
+            items.push(submission);
+            Ok(spelled)
+        }));
     }
     context.log_events(&known, items.iter().map(|item| &item.content.key));
-    drop(turn);
     let mut receipts = Vec::new().into_iter();
     if !items.is_empty() {
         // The request id is dropped if this node refused some events. A retry may submit more of them, so it must not

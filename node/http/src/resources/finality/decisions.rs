@@ -1,5 +1,6 @@
 //! Decisions of this cloud's operators and confirmers on events of tenants with manual confirmation.
 
+use super::corrections::expect_all_known;
 use super::erasure::expect_not_erased;
 use crate::Context;
 use crate::error::Problem;
@@ -15,9 +16,11 @@ use tercet_api::confirmers::{Confirmation, DecisionsAnswer, DecisionsRequest, de
 use tercet_api::events::{Answer, AnswerRequest, Answered};
 use tercet_api::schemas::{EventId, EventSource, Name};
 use tercet_core::command::{Command, Reply};
-use tercet_core::confirmers::{self, MAX_DECISIONS, SignedDecision};
-use tercet_core::events;
+use tercet_core::confirmers::{self, Decision, MAX_DECISIONS, SignedDecision};
+use tercet_core::events::{self, Level};
 use tercet_core::ids::{CloudId, EventKey, Hash, Tag, TenantId};
+use tercet_core::index;
+use tercet_core::read::EventView;
 use tercet_core::records::Fatal;
 use tercet_core::rejection::{Code, Rejection};
 use tercet_core::tenants::Tenant;
@@ -41,7 +44,7 @@ pub struct SourceSearch {
 
 pub fn routes() -> Routes {
     routes![
-        decide(Operator): [AlreadyVoted, Forbidden, NotManual, UnknownContent, UnknownEvent],
+        decide(Operator): [AlreadyVoted, Forbidden, NotConfirmable, NotManual, UnknownContent, UnknownEvent],
         // A confirmer has only the viewer right. Its signature is what allows a decision.
         decide_as_confirmer(Viewer),
     ]
@@ -74,6 +77,9 @@ pub async fn decide(
         Answer::Confirm => Verdict::Confirm,
         Answer::Reject => Verdict::RejectOperator,
     };
+    if request.verdict == Answer::Confirm {
+        obsolescence(&context, &tenant, &key, &content)?.map_or(Ok(()), Err)?;
+    }
     let decision = events::Command::Decide { tenant: tenant.clone(), key: key.clone(), content, verdict };
     // A decision needs no idempotency key: repeating it changes nothing, and a different decision is refused.
     context.commit(None, Command::Events(decision)).await?;
@@ -147,11 +153,42 @@ fn naming_first(context: &Context, tenant: &TenantId, key: &EventKey, rejection:
 /// Keeps a decision out of the Raft log unless a confirmer has signed it. An erased event's id must not get there either.
 fn refusal(context: &Context, tenant: &TenantId, signed: &SignedDecision) -> Result<Option<Problem>, Problem> {
     let refused = context.api.replica.read(|view| confirmers::refusal(view.state, view.records, tenant, signed))?;
-    Ok(refused
+    let Decision { event, content_hash, verdict, .. } = &signed.decision;
+    let refused = refused
         .map(Problem::from)
         .or_else(|| signed.decision.content(tenant).err().map(Problem::invalid))
         .or_else(|| signed.verify(&context.fed, tenant).err().map(|why| Problem::new(Code::BadSignature, why)))
-        .or_else(|| expect_not_erased(context, tenant, &signed.decision.event, Code::UnknownEvent).err()))
+        .or_else(|| expect_not_erased(context, tenant, event, Code::UnknownEvent).err());
+    match refused {
+        None if *verdict == confirmers::Verdict::Confirm => Ok(obsolescence(context, tenant, event, content_hash)?),
+        refused => Ok(refused),
+    }
+}
+
+/// Refuses a new confirmation of an event that is superseded, withdrawn or past its deadline. That depends on this node's clock and
+/// on what has reached it, so the state machine does not check it.
+fn obsolescence(context: &Context, tenant: &TenantId, key: &EventKey, hash: &Hash) -> Result<Option<Problem>, Fatal> {
+    context.api.replica.read(|view| {
+        let Some(EventView { record, bodies }) = view.state.event(view.records, tenant, key)? else { return Ok(None) };
+        let Some(at) = record.contents.iter().position(|it| it == hash) else { return Ok(None) };
+
+        // A retry changes nothing, a renewed cloud may have to cast a stored decision again, and a FINAL event counts anyway.
+        let is_stored = view
+            .state
+            .decisions(view.records, tenant, &record.tag)?
+            .iter()
+            .any(|it| it.decision.cloud == context.cloud);
+        if is_stored || record.level != Level::Pending || !view.state.is_waiting(&record) {
+            return Ok(None);
+        }
+        if let Err(problem) = expect_all_known(&view, tenant) {
+            return Ok(Some(problem));
+        }
+
+        let why =
+            index::obsolete(view.state, view.records, (&record.tag, &bodies[at].content), context.api.env.wall.now())?;
+        Ok(why.map(|why| Problem::new(Code::NotConfirmable, format!("{key} is {why}, so it can only be rejected"))))
+    })
 }
 
 /// Who decides an event, and who has. It is `None` if the clouds confirm the event by themselves.

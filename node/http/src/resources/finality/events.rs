@@ -3,7 +3,7 @@
 
 use super::forms::{self, Form, JSON, STRUCTURED};
 use super::respelled::Spelled;
-use super::view;
+use super::{corrections, view};
 use crate::error::Problem;
 use crate::request::{Params, Search, expect_type, from_json, media_type, read_body, unsupported};
 use crate::resources::metrics::{Measure, Number};
@@ -28,11 +28,13 @@ use tercet_core::cloudevents::{self, SUPERSEDES_ID, SUPERSEDES_SOURCE};
 use tercet_core::content::{Content, MAX_PAYLOAD_BYTES};
 use tercet_core::events::{Counts, Level, Submission};
 use tercet_core::ids::{EventKey, FedId, Hash, TenantId};
+use tercet_core::index::EXPIRY_TIME;
 use tercet_core::read::EventView;
 use tercet_core::rejection::{Code, Rejection};
 use tercet_core::signature::{PublicKey, Signature};
 use tercet_core::state;
-use tercet_core::tenants::{BatchTree, Tenant, TenantSignature};
+use tercet_core::tenants::{BatchTree, Confirm, Tenant, TenantSignature};
+use tercet_core::time::WallMillis;
 use tercet_core::transparency::Paths;
 use tercetd_raft::View;
 use utoipa::IntoParams;
@@ -46,7 +48,7 @@ pub const SIGNATURE: &str = "tercet-signature";
 
 pub fn routes() -> Routes {
     routes![
-        submit(Operator): [BadSignature, IdReuse, KeyReused, QuotaExceeded],
+        submit(Operator): [AlreadyCorrected, BadSignature, IdReuse, KeyReused, MissingReference, QuotaExceeded],
         levels(Viewer),
         get(Viewer): [Forbidden, UnknownEvent],
     ]
@@ -117,11 +119,12 @@ pub async fn submit(
     drop(bytes);
     context.over_quota(&known, &[&content.key])?.pop().flatten().map_or(Ok(()), Err)?;
     let hash = content.hash();
-    expect_no_misspelt_correction(&content)?;
+    check_attributes(&known, &content)?;
     Verifier::new(context.fed, &known).check(&hash, signature.as_ref())?;
     let spelled = Spelled::new(&content, hash);
     context.log_events(&known, [&content.key]);
     drop(turn);
+    corrections::refusals(&context, &stopping, &known, &[&content]).await?.pop().flatten().map_or(Ok(()), Err)?;
     let request_id = context.request_id(&headers, ("event", &tenant), hash)?;
     let submission = Submission { content, signature };
     let receipt = match request_id {
@@ -155,8 +158,14 @@ fn location(tenant: &TenantId, key: &EventKey) -> String {
     url.query().map_or_else(|| url.path().to_owned(), |query| format!("{}?{query}", url.path()))
 }
 
-/// Refuses an attribute that looks like the mark of a correction and is none. The event would count beside its original.
-pub(super) fn expect_no_misspelt_correction(content: &Content) -> Result<(), Problem> {
+/// Refuses an attribute that would silently have no effect.
+pub(super) fn check_attributes(tenant: &Tenant, content: &Content) -> Result<(), Problem> {
+    let deadline = content.attribute(EXPIRY_TIME).filter(|_| tenant.confirm == Confirm::Manual);
+    if deadline.is_some_and(|it| WallMillis::from_rfc3339(it).is_none()) {
+        return Err(Problem::invalid(format!("\"{EXPIRY_TIME}\" must be a time such as 2027-01-04T17:00:00Z")));
+    }
+
+    // With a misspelt mark, a correction would count beside its original.
     const NEAR_MISSES: [&str; 5] = ["supersede", "supersedes", "supersedeid", SUPERSEDES_ID, SUPERSEDES_SOURCE];
     let is_near_miss = |name: &&String| NEAR_MISSES.contains(&name.replace("superc", "supers").as_str());
     match content.attributes.iter().map(|(name, _)| name).find(is_near_miss) {
@@ -303,11 +312,12 @@ pub async fn get(
     let shown = context.api.replica.read(|applied| {
         let Some(event) = applied.state.event(applied.records, &tenant, &key)? else { return Ok(None) };
         let confirmation = super::decisions::confirmation(applied, &known, &key, &event.record.tag)?;
-        Ok(Some((Shown::new(applied.state, &known, &key, event, &headers), confirmation)))
+        let sequel = corrections::sequel(&applied, &tenant, &event.record)?;
+        Ok(Some((Shown::new(applied.state, &known, &key, event, &headers), confirmation, sequel)))
     })?;
-    let (shown, confirmation) = shown.ok_or_else(|| context.unknown_event(&tenant, &key))?;
+    let (shown, confirmation, sequel) = shown.ok_or_else(|| context.unknown_event(&tenant, &key))?;
     match shown? {
-        Shown::Whole(event) => Ok(Json(EventAnswer::new(*event, confirmation)).into_response()),
+        Shown::Whole(event) => Ok(Json(EventAnswer::new(*event, confirmation, sequel)).into_response()),
         Shown::CloudEvent(form, content, level) => forms::show(form, &content, level),
     }
 }

@@ -1,7 +1,6 @@
 //! Pagination of a tenant's events in this cloud's order of acceptance. A list filtered by level may scan far, so scans take turns,
 //! read little under each lock, and pause while there is other work.
 
-mod corrections;
 mod undecided;
 pub mod waiting;
 
@@ -25,7 +24,8 @@ use tercet_core::events::{EventRecord, Level};
 use tercet_core::ids::{EventKey, TenantId};
 use tercet_core::read::sealed_upto;
 use tercet_core::records::Fatal;
-use tercet_core::tenants::Tenant;
+use tercet_core::tenants::{Confirm, Tenant};
+use tercet_core::{confirmers, withdrawal};
 use tercetd_host::mutex::lock;
 use tercetd_raft::Replica;
 use tokio::task::yield_now;
@@ -45,7 +45,10 @@ const REST_AFTER: Duration = Duration::from_millis(4);
 /// The maximum number of ranges of one kind that are cached for one tenant.
 const MAX_STRETCHES: usize = 1024;
 
-/// `?after=&limit=&level=&undecided=&details=`.
+/// The sources of the events that record a decision or a withdrawal in a manual tenant.
+pub const OWN_SOURCES: [&str; 2] = [confirmers::SOURCE, withdrawal::SOURCE];
+
+/// `?after=&limit=&level=&undecided=&details=&decisions=`.
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -62,9 +65,12 @@ pub struct ListSearch {
     /// Only events that are marked REVIEW or CONFLICT, and have no FINAL decision. It excludes `level`.
     #[serde(default)]
     undecided: bool,
-    /// Add each event's type and time. That reads its body.
+    /// Add each event's type, subject and time. That reads its body.
     #[serde(default)]
     details: bool,
+    /// Also list the events that record confirmers' decisions, and withdrawals.
+    #[serde(default)]
+    decisions: bool,
 }
 
 pub fn routes() -> Routes {
@@ -93,10 +99,17 @@ pub async fn list(
         return Err(Problem::invalid("pass level or undecided, not both"));
     }
     let tenant = context.tenant(&tenant).await?;
+    let has_confirmers = context.api.replica.read(|view| Ok(view.state.has_confirmers(&tenant.id)))?;
+    let is_own = |key: &EventKey| match key.source() {
+        confirmers::SOURCE => has_confirmers,
+        source => source == withdrawal::SOURCE && tenant.confirm == Confirm::Manual,
+    };
+    let is_listed = |record: &EventRecord| record.key.as_ref().is_some_and(|(_, key)| search.decisions || !is_own(key));
+
     let page = match search.level {
         None if search.undecided => undecided::find(&context, &tenant, search.after, limit).await?,
-        Some(level) => find(&context, &tenant, level, search.after, limit).await?,
-        None => read(&context, &tenant, search.after, limit).await?,
+        Some(level) => find(&context, &tenant, level, is_listed, search.after, limit).await?,
+        None => read(&context, &tenant, is_listed, search.after, limit).await?,
     };
     match forms::choose_among(&headers, &[(Form::Whole, JSON), (Form::Batch, BATCH)])? {
         Form::Batch => {
@@ -125,12 +138,13 @@ async fn details(context: &Context, tenant: &TenantId, page: &EventPage) -> Resu
             event.record.contents.iter().zip(&event.bodies).find(|(hash, _)| Some(**hash) == listed.content_hash);
         let Some((_, body)) = shown else { continue };
 
-        let attribute =
-            |name| body.content.attributes.iter().find(|(it, _)| it == name).map(|(_, value)| value.clone());
+        let attribute = |name| body.content.attribute(name).map(str::to_owned);
         let mut details = EventDetails::default();
         details.seq = listed.seq;
         details.kind = attribute("type");
         details.time = attribute("time").unwrap_or_else(|| timestamp(body.envelope.created_at));
+        details.subject = attribute("subject");
+        details.rejected = replica.read(|view| Ok(view.state.is_rejected(&event.record)))?;
         all.push(details);
     }
     Ok(all)
@@ -145,18 +159,24 @@ fn page(mut rows: Vec<(u64, EventRecord)>, tenant: &Tenant, limit: usize) -> Eve
     EventPage { events: events.collect(), next }
 }
 
-async fn read(context: &Context, tenant: &Tenant, mut after: u64, limit: usize) -> Result<EventPage, Problem> {
-    let (mut rows, mut erased) = (Vec::new(), 0);
+async fn read(
+    context: &Context,
+    tenant: &Tenant,
+    is_listed: impl Fn(&EventRecord) -> bool,
+    mut after: u64,
+    limit: usize,
+) -> Result<EventPage, Problem> {
+    let (mut rows, mut skipped) = (Vec::new(), 0);
     while rows.len() <= limit {
-        if erased >= MAX_SCANNED {
+        if skipped >= MAX_SCANNED {
             return Ok(EventPage { next: Some(after), ..page(rows, tenant, limit) });
         }
-        let wanted = if erased > 0 { READ_RUN } else { (limit + 1 - rows.len()).min(READ_RUN) };
+        let wanted = if skipped > 0 { READ_RUN } else { (limit + 1 - rows.len()).min(READ_RUN) };
         let run = context.walks.read(&context.api.replica, &tenant.id, after, wanted).await?;
         let at_end = run.len() < wanted;
         after = run.last().map_or(after, |(seq, _)| *seq);
-        erased += run.iter().filter(|(_, record)| record.is_erased()).count();
-        rows.extend(run.into_iter().filter(|(_, record)| !record.is_erased()));
+        skipped += run.iter().filter(|(_, record)| !is_listed(record)).count();
+        rows.extend(run.into_iter().filter(|(_, record)| is_listed(record)));
         if at_end {
             break;
         }
@@ -168,11 +188,14 @@ async fn find(
     context: &Context,
     tenant: &Tenant,
     level: Level,
+    is_listed: impl Fn(&EventRecord) -> bool,
     mut after: u64,
     limit: usize,
 ) -> Result<EventPage, Problem> {
     let replica = &context.api.replica;
-    if let Some(rows) = replica.read(|view| Ok(view.state.events_at(&tenant.id, level, after, limit + 1)))? {
+    if let Some(rows) = replica.read(|view| Ok(view.state.events_at(&tenant.id, level, after, limit + 1)))?
+        && rows.iter().all(|(_, record)| is_listed(record))
+    {
         return Ok(page(rows, tenant, limit));
     }
     let (mut found, mut scanned) = (Vec::new(), 0);
@@ -193,7 +216,7 @@ async fn find(
                 return Ok(EventPage { next: Some(after), ..page(found, tenant, limit) });
             }
             after = seq;
-            if record.level == level && !record.is_erased() {
+            if record.level == level && is_listed(&record) {
                 found.push((seq, record));
             }
         }
@@ -212,7 +235,7 @@ pub struct Walks {
     erased: Mutex<BTreeMap<TenantId, Stretches>>,
     decided: Mutex<BTreeMap<TenantId, Stretches>>,
     cleared: Mutex<undecided::Cleared>,
-    corrections: Mutex<BTreeMap<TenantId, corrections::Index>>,
+    pub periods: crate::resources::audit::periods::Builders,
 }
 
 /// The time that scans have spent reading since their last pause, and the applied index at that pause.

@@ -4,12 +4,14 @@ pub mod batch;
 pub mod certificates;
 pub mod clouds;
 pub mod contents;
+mod corrections;
 pub mod decisions;
 pub mod erasure;
 pub mod events;
 pub mod evidence;
 pub mod forms;
 pub mod listing;
+pub mod lookup;
 pub mod respelled;
 pub mod view;
 pub mod watch;
@@ -27,5 +29,6 @@ pub fn routes() -> Routes {
         .and(events::routes())
         .and(evidence::routes())
         .and(listing::routes())
+        .and(lookup::routes())
         .and(watch::routes())
 }

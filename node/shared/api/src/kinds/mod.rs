@@ -14,6 +14,7 @@ mod economics;
 mod effects;
 mod erasure;
 mod field;
+mod index;
 mod invoices;
 mod pricing;
 mod queues;
@@ -63,6 +64,7 @@ pub fn all() -> impl Iterator<Item = &'static Kind> {
         billing::KINDS,
         invoices::KINDS,
         erasure::KINDS,
+        index::KINDS,
         bills::KINDS,
         economics::KINDS,
         cuts::KINDS,

@@ -11,9 +11,9 @@ pub use crate::base::opening::{Closing, Opening, OpeningError};
 #[doc(hidden)]
 pub use crate::base::opening::{MAX_EPOCHS, MAX_NODES_PER_CLOUD, MAX_SUCCESSOR_EPOCHS};
 pub use crate::base::renewal::RenewalApproval;
-#[doc(hidden)]
-pub use crate::base::signer_set::MAX_SIGNER_SETS;
 pub use crate::base::signer_set::SignerSet;
+#[doc(hidden)]
+pub use crate::base::signer_set::{CloudSignature, MAX_SIGNER_SETS};
 #[doc(hidden)]
 pub use crate::finality::replacement::{RetiredChunk, kept_by_replacement, successor_epoch};
 pub(crate) use apply::{admits, introduce, is_kept_by, open_leaf_fits};

@@ -112,7 +112,7 @@ pub fn submit(
     let packed = crate::base::codec::encode(&BodyRef { envelope: &envelope, content, signature });
     let hash = envelope.hash(&content_hash);
     let origin_cloud = envelope.origin_cloud.clone();
-    let at_once = tx.ledger.votes_at_once(&tenant, &content.key);
+    let at_once = tx.votes_for(&tenant, content)?;
     let level = accept(tx, &tenant, tag, known, (content_hash, hash), (content, &envelope, packed), at_once)?;
     Ok(Receipt { tag, content_hash, new: true, hash, origin_cloud, level })
 }
@@ -194,7 +194,7 @@ fn store_body(tx: &mut Tx<'_>, packed: &PackedBody, is_listed: bool) -> Result<(
 
     let body = (&remote.content, &remote.envelope, packed.bytes().to_vec());
     let hashes = (content_hash, remote.envelope.hash(&content_hash));
-    let at_once = tx.ledger.votes_at_once(&tenant, &remote.content.key);
+    let at_once = tx.votes_for(&tenant, &remote.content)?;
     accept(tx, &tenant, tag, known, hashes, body, at_once)?;
     Ok(())
 }
@@ -358,6 +358,7 @@ fn accept(
 
     let seq = record.seq.expect("it was listed with its first body");
     tx.records.put(keys::body(seq, record.contents.len() - 1), packed);
+    tx.corrections.extend(content.supersedes.as_ref().map(|_| tag));
 
     tx.facts.push(Fact::EventAccepted {
         tenant: tenant.id.clone(),
@@ -655,7 +656,7 @@ pub(crate) fn vote_on_held(tx: &mut Tx<'_>, tenants: Places) -> Result<(), Fatal
             tx.touched.push(record.tag);
         }
 
-        let Some((tenant, key)) = &record.key else { continue };
+        let Some((tenant, _)) = &record.key else { continue };
         let Some(tenant) = tx.ledger.tenants.get(tenant).cloned() else { continue };
         let Some(content_hash) = record.contents.first().copied() else { continue };
 
@@ -675,14 +676,14 @@ pub(crate) fn vote_on_held(tx: &mut Tx<'_>, tenants: Places) -> Result<(), Fatal
 
         // The event awaits a confirmation. Its only announcement may lie in a retired log, which makes no cloud fetch
         // the body (PROTOCOL.md section 7).
-        if !tx.ledger.votes_at_once(&tenant, key) {
+        let body = tx.ledger.body(tx.records, &record, 0)?;
+        if !tx.votes_for(&tenant, &body.content)? {
             if announces && record.level == Level::Pending && !tenant.is_written_by_clouds() {
                 append_own(tx, &Leaf::Held { config: 0, tag: record.tag })?;
             }
             continue;
         }
 
-        let body = tx.ledger.body(tx.records, &record, 0)?;
         vote(
             tx,
             &tenant,

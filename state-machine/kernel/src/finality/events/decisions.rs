@@ -4,11 +4,16 @@
 use super::apply::{cast, store_own, undecided};
 use super::{Body, EventRecord, Level};
 use crate::base::confirmer::{self, SOURCE, SignedDecision};
+use crate::base::content::Content;
 use crate::base::ids::{EventKey, Hash, Tag, TenantId};
+use crate::base::learnt::learnt;
 use crate::base::records::{Fatal, Records};
 use crate::base::rejection::{Answer, Code, Rejection, refuse};
+use crate::base::rules::INDEX_SINCE;
 use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::WallMillis;
+use crate::base::transparency::Verdict;
+use crate::base::withdrawal;
 use crate::domains::tenants::{Confirm, Tenant};
 use crate::finality::ledger::{InMemory, Ledger, Tx};
 use serde::{Deserialize, Serialize};
@@ -66,6 +71,12 @@ impl Ledger {
             && self.tenant(tenant).is_some_and(|tenant| !self.votes_at_once(tenant, key))
     }
 
+    /// Whether rejections alone have made an event QUARANTINED. That is an ordinary outcome, unlike rival contents.
+    pub fn is_rejected(&self, record: &EventRecord) -> bool {
+        let against = record.votes.iter().filter(|vote| vote.verdict() == Verdict::RejectOperator);
+        record.level == Level::Quarantined && self.genesis.blocks_quorum(self.genesis.set(against.map(|it| &it.cloud)))
+    }
+
     /// The number of a tenant's PENDING events.
     pub fn pending(&self, tenant: &TenantId) -> u64 {
         self.memory.pending.get(tenant).copied().unwrap_or(0)
@@ -89,6 +100,14 @@ impl Ledger {
             }
         }
         Ok(decisions)
+    }
+}
+
+impl Tx<'_> {
+    /// Like [`Ledger::votes_at_once`], for a known content. Nobody decides a withdrawal.
+    pub(super) fn votes_for(&self, tenant: &Tenant, content: &Content) -> Result<bool, Fatal> {
+        Ok(self.ledger.votes_at_once(tenant, &content.key)
+            || (withdrawal::is_one(content) && !tenant.id.is_reserved() && learnt(self.records)? >= INDEX_SINCE))
     }
 }
 

@@ -1,6 +1,6 @@
-//! `tercet audit export`: writes the bundle of an event, or all entries of the audit log.
+//! `tercet audit export`: writes the bundle of an event, a tenant's period, or all entries of the audit log.
 
-use super::full;
+use super::{full, period};
 use clap::{ArgGroup, Args};
 use serde_json::json;
 use std::io::{BufWriter, Write};
@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use tercet::OneCloud;
 use tercet::client::Patience;
 use tercet::exports::Proof;
+use tercet::lookup::parse_time;
+use tercet::period::Span;
 use tercet::terminal::grouped;
 use tercet_cli_apply::declared::{AccountArgs, Cluster, snapshot};
 use tercet_cli_kit::exit::{Failure, OTHER};
@@ -15,8 +17,10 @@ use tercet_cli_kit::output;
 use tercet_cli_kit::proofs::{CONFIRMATION, bundle, current_trust, stock_files, verify_command};
 use tercet_cli_kit::session::{Globals, TenantArgs, read_file};
 use tercet_core::audit::bundle::{Bundle, Proven};
+use tercet_core::billing::Month;
 use tercet_core::certificate::{Certificate, TrustBundle};
 use tercet_core::ids::{EventKey, TenantId};
+use tercet_core::time::WallMillis;
 
 /// The error code that the server returns while no snapshot covers an event.
 const TOO_NEW: &str = "missing_reference";
@@ -24,6 +28,7 @@ const TOO_NEW: &str = "missing_reference";
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("what").required(true), after_help = "Examples:
   tercet audit export --event order-1 --out order-1.bundle
+  tercet audit export --tenant pay --month 2027-01 --out pay-2027-01.period
   tercet audit export --certificate order-1.cert --out order-1.bundle    # a proof of omission, if the log lacks it
   tercet audit export --entries --snapshot 12 --out entries.txt          # to recompute the root with other tools
 
@@ -42,6 +47,15 @@ pub struct Export {
     /// All entries of the log, one per line in hexadecimal (administrators only)
     #[arg(long, group = "what", requires = "out")]
     entries: bool,
+    /// All confirmed and rejected events of the tenant in this month, such as 2027-01, with their decisions
+    #[arg(long, value_name = "MONTH", group = "what", requires = "out", conflicts_with = "snapshot")]
+    month: Option<Month>,
+    /// The same from this time on, such as 2027-01-04
+    #[arg(long, value_name = "TIME", group = "what", requires = "out", conflicts_with = "snapshot", value_parser = parse_time)]
+    since: Option<WallMillis>,
+    /// With --since: end at the first snapshot at or after this time [default: the latest snapshot]
+    #[arg(long, value_name = "TIME", requires = "since", conflicts_with_all = ["month", "event", "certificate", "entries"], value_parser = parse_time)]
+    before: Option<WallMillis>,
     /// The snapshot to use [default: the first that covers the event; for --entries, the latest]
     #[arg(long, value_name = "NUMBER")]
     snapshot: Option<u64>,
@@ -56,12 +70,17 @@ pub struct Export {
 
 pub async fn run(globals: &Globals, command: &Export) -> Result<(), Failure> {
     let out = command.out.as_deref().filter(|out| *out != Path::new("-"));
-    if command.entries && out.is_none() {
-        return Err(Failure::usage("--entries writes a file; name one with --out"));
+    let since = command.month.map(Month::start).or(command.since);
+    if (command.entries || since.is_some()) && out.is_none() {
+        return Err(Failure::usage("--entries, --month and --since write a file; name one with --out"));
     }
     output::check_binary("a bundle", out)?;
     let cluster = Cluster::of(globals)?;
     let own_trust = cluster.context.trust_bundle()?;
+    if let Some(out) = out.filter(|_| since.is_some()) {
+        let span = Span { since, before: command.month.map(|it| it.next().start()).or(command.before) };
+        return period::export(&cluster, &own_trust, &command.tenant.tenant(&cluster.context)?, span, out).await;
+    }
     let trust = current_trust(&cluster.client, own_trust.clone()).await;
     if let Some(out) = out.filter(|_| command.entries) {
         return entries(&cluster, &trust, command.snapshot, out).await;

@@ -6,6 +6,7 @@ mod export;
 mod full;
 mod list;
 mod log;
+pub mod period;
 mod receipts;
 mod snapshot;
 pub mod verify;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tercet::confirmers::{Confirmation, Reviewer, Verdict, describe};
 use tercet::events::Wait;
 use tercet::objects::Author;
-use tercet::standing::{AUDITED, Standing};
+use tercet::standing::{AUDITED, Standing, outvoted};
 use tercet::{Client, Context};
 use tercet_cli_apply::declared::AccountArgs;
 use tercet_cli_kit::exit::Failure;
@@ -98,9 +98,6 @@ pub async fn run(globals: &Globals, answer: &AnswerArgs, verdict: Verdict) -> Re
     if let Some(Confirmation { confirmers: Some(_), decisions, .. }) = event.confirmation {
         let reviewer = reviewer((&context, &client), tenant.clone(), cloud, &answer.account)?;
         let event = reviewer.event(&key, answer.content_hash).await?;
-        if verdict == Verdict::Confirm {
-            event.superseded().into_iter().for_each(|by| globals.warn(format!("{key} is {by}; both can become FINAL")));
-        }
         let choice = event.choice(verdict, answer.reason.clone().unwrap_or_default());
         reviewer.decide(&[choice]).await?.into_iter().collect::<Result<(), _>>()?;
 
@@ -122,9 +119,10 @@ pub async fn run(globals: &Globals, answer: &AnswerArgs, verdict: Verdict) -> Re
         true => asked.wait_for(&tenant, &key, Wait::Final, Some(AUDITED)).await?,
         false => asked.event(&tenant, &key).await?,
     };
-    let is_pending =
-        view.as_ref().believe("it only chooses a hint about the level that is printed").level == Level::Pending;
+    let level = view.as_ref().believe("it only chooses a hint about the level that is printed").level;
+    let is_pending = level == Level::Pending;
     get::show(globals, args, view)?;
+    outvoted(verdict, level).into_iter().for_each(|what| globals.warn(format!("{key}: {what}")));
     match super::awaited(&standing, &tenant, &key) {
         Some(awaited) if is_pending => globals.tell(&format!("{key} is PENDING; {awaited}")),
         None if is_pending && is_decided => {

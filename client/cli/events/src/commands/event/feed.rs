@@ -3,7 +3,8 @@
 use super::content;
 use clap::Args;
 use std::time::Duration;
-use tercet::feed::{FeedEvent, Filter, MAX_PAGE, Start, resume_from};
+use tercet::confirmers::describe;
+use tercet::feed::{FeedEvent, FeedOutcome, Filter, MAX_PAGE, Start, resume_from};
 use tercet_cli_kit::exit::{Failure, OTHER};
 use tercet_cli_kit::output::{self, Growing};
 use tercet_cli_kit::session::{Globals, TenantArgs};
@@ -21,6 +22,7 @@ pub(super) const CUT_TIMEOUT: Duration = Duration::from_secs(40);
   tercet event feed --cut
   tercet event feed --tenant pay --type payment --subject order-17
   tercet event feed --from now --follow
+  tercet event feed --tenant pay --outcomes --decisions -o json
   tercet event feed --from \"$CURSOR\" --follow --settled -o json
 
 Two clouds must agree on the events, and each payload is checked against its hash. The order is the same at every cloud: cut by cut of \
@@ -42,6 +44,12 @@ pub struct Feed {
     /// Only events that no lying cloud can roll back. New ones wait while a cloud is down
     #[arg(long)]
     settled: bool,
+    /// Also show rejected events, and later erasures of earlier ones. Each line then has an `outcome`
+    #[arg(long)]
+    outcomes: bool,
+    /// Add the confirmers' decisions to each event
+    #[arg(long)]
+    decisions: bool,
     /// Keep waiting for new events, also through outages
     #[arg(long, short)]
     follow: bool,
@@ -63,6 +71,8 @@ pub async fn run(globals: &Globals, command: Feed) -> Result<(), Failure> {
     filter.kind = command.kind;
     filter.subject = command.subject;
     filter.settled = command.settled;
+    filter.outcomes = command.outcomes;
+    filter.decisions = command.decisions;
     let has_filter = filter.kind.is_some() || filter.subject.is_some();
     let from = loop {
         match client.feed_cursor(&tenant, &filter, command.from).await {
@@ -129,7 +139,8 @@ fn lines(events: &[FeedEvent]) -> Result<String, Failure> {
 fn row(event: &FeedEvent) -> Vec<String> {
     let Some(shown) = &event.content else {
         let cause = event.erased.as_ref().map_or("", |order| order.reason());
-        let note = format!("the event at position {} was erased {cause}", event.position);
+        let which = if event.and_earlier { "every event up to" } else { "the event at" };
+        let note = format!("{which} position {} was erased {cause}", event.position);
         return ["-", "", "", "", "", &note].map(str::to_owned).into();
     };
     let attribute = |name: &str| shown.attributes.get(name).cloned().unwrap_or_default();
@@ -137,5 +148,9 @@ fn row(event: &FeedEvent) -> Vec<String> {
     if let Some(superseded) = &shown.supersedes {
         payload += &format!(" (supersedes {})", superseded.id());
     }
+    if event.outcome == Some(FeedOutcome::Rejected) {
+        payload.insert_str(0, "REJECTED ");
+    }
+    payload.extend(event.decisions.iter().flatten().map(|decision| format!(" ({})", describe(decision))));
     vec![shown.id.clone(), shown.source.clone(), attribute("time"), attribute("type"), attribute("subject"), payload]
 }

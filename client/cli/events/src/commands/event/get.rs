@@ -3,11 +3,13 @@
 use super::KeyArgs;
 use super::content::{self, Length};
 use clap::Args;
+use serde::Deserialize;
 use std::time::Duration;
 use tercet::client::Patience;
 use tercet::confirmers::Confirmation;
 use tercet::events::{EventView, VoteView, Wait};
 use tercet::{Error, Unverified};
+use tercet_api::confirmers::Sequel;
 use tercet_cli_kit::exit::{Failure, TIMED_OUT};
 use tercet_cli_kit::output::{self, Colour, paint};
 use tercet_cli_kit::session::{DEFAULT_WAIT, Globals};
@@ -90,11 +92,15 @@ fn has_several_contents(view: &EventView) -> bool {
 }
 
 fn draw(view: &EventView) -> String {
+    let sequel = Sequel::deserialize(&view.extra).unwrap_or_default();
+    let level = if sequel.rejected { paint(Colour::Red, "rejected") } else { output::level(view.level) };
     let mut rows = vec![
         ("id", view.id.clone()),
         ("source", view.source.clone()),
         ("tenant", view.tenant.to_string()),
-        ("level", format!("{}{}", output::level(view.level), marks(view))),
+        ("level", format!("{level}{}", if sequel.rejected { " (QUARANTINED)".into() } else { marks(view) })),
+        ("corrected by", Vec::from_iter(sequel.corrected_by.iter().map(ToString::to_string)).join(", ")),
+        ("withdrawn", if sequel.withdrawn { "by its submitter".into() } else { String::new() }),
         ("content hash", view.content_hash.map_or_else(|| "-".into(), |hash| hash.to_string())),
     ];
     if let Some(envelope) = &view.envelope {

@@ -12,9 +12,11 @@ mod feed;
 mod get;
 pub mod import;
 mod list;
+mod lookup;
 mod reject;
 mod review;
 mod submit;
+mod withdraw;
 
 use clap::{Args, Subcommand};
 use std::time::Duration;
@@ -41,7 +43,7 @@ pub enum Command {
     Submit(submit::Submit),
     /// Show one event: envelope, level, votes and marks
     Get(get::Get),
-    /// List a tenant's events
+    /// List a tenant's events, or those of one subject
     List(list::List),
     /// Consume a tenant's confirmed events with their payloads, each once and in order
     Feed(feed::Feed),
@@ -53,6 +55,8 @@ pub enum Command {
     Reject(reject::Reject),
     /// Decide the events that wait at one cloud, by a program or at the terminal
     Review(review::Review),
+    /// Ask for the rejection of your event that still waits for a decision
+    Withdraw(withdraw::Withdraw),
     /// Show every content submitted under an ID, and which clouds voted for it
     Contents(contents::Contents),
     /// Resolve a conflict between two FINAL contents by recording which one applies
@@ -94,6 +98,7 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
         Command::Confirm(command) => confirm::run(globals, &command.answer, Verdict::Confirm).await,
         Command::Reject(command) => confirm::run(globals, &command.answer, Verdict::Reject).await,
         Command::Review(command) => review::run(globals, &command).await,
+        Command::Withdraw(command) => withdraw::run(globals, &command).await,
         Command::Contents(command) => contents::run(globals, command).await,
         Command::Decide(command) => decide::run(globals, command).await,
         Command::Certificate(command) => certificate::run(globals, command).await,

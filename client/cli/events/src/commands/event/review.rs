@@ -17,7 +17,7 @@ use std::fmt::Display;
 use std::io::IsTerminal;
 use std::time::Duration;
 use tercet::client::Patience;
-use tercet::confirmers::{Choice, MAX_REASON_BYTES, MAX_WAITING_PAGE, Reviewer, Verdict, WaitingEvent};
+use tercet::confirmers::{Choice, MAX_WAITING_PAGE, Reviewer, Verdict, WaitingEvent};
 use tercet::terminal::plural;
 use tercet_cli_apply::declared::AccountArgs;
 use tercet_cli_kit::exit::{Failure, WAITING};
@@ -27,9 +27,9 @@ use tercet_cli_kit::signals::stop_signal;
 use tercet_core::ids::{EventKey, Tag};
 use tercet_core::quote::escape;
 use tercet_core::rejection::Code;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
-/// The pause between two questions to a cloud that has no new event.
+/// The least time between two questions to a cloud that has no new event, in case it does not wait.
 const POLL: Duration = Duration::from_millis(100);
 /// The pause after a request that may succeed later.
 const AFTER_FAILURE: Duration = Duration::from_secs(1);
@@ -47,7 +47,7 @@ const START_OVER: Duration = Duration::from_secs(30);
 
 The program gets each waiting event as JSON on stdin. Exit code 0 confirms it, and 113 rejects it; the first line on stdout is the reason. Any \
 other end decides nothing, and the event is tried again later. The program may see an event more than once. `decisions` has the other confirmers' \
-decisions, and `supersededBy` the event's corrections. `lacksCertificate` marks a FINAL event that needs this confirmation for its proof. A confirmer needs no --cloud.")]
+decisions. An event that is superseded, withdrawn or past its deadline is rejected without asking. `lacksCertificate` marks a FINAL event that needs this confirmation for its proof. A confirmer needs no --cloud.")]
 pub struct Review {
     /// Give each waiting event to the program once, and exit with 7 if one stays undecided
     #[arg(long, requires = "program")]
@@ -58,9 +58,6 @@ pub struct Review {
     /// Kill the program if it takes longer than this for an event
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
     time_limit: Duration,
-    /// Reject an event that a correction supersedes, without asking the program
-    #[arg(long, requires = "program")]
-    reject_superseded: bool,
     #[command(flatten)]
     tenant: TenantArgs,
     #[command(flatten)]
@@ -94,21 +91,12 @@ pub async fn run(globals: &Globals, command: &Review) -> Result<(), Failure> {
     let check = async {
         let sender = sender;
         let check = async |event: WaitingEvent| {
-            let superseded = event.superseded();
-            let checked = match &superseded {
-                Some(by) if command.reject_superseded => {
-                    Ok(event.choice(Verdict::Reject, &by[..by.floor_char_boundary(MAX_REASON_BYTES)]))
-                }
-                _ => checker.check(&event).await,
+            let checked = match event.forced_choice() {
+                Some(rejection) => Ok(rejection),
+                None => checker.check(&event).await,
             };
             match checked {
-                Ok(choice) => {
-                    if let Some(by) = superseded.filter(|_| choice.verdict == Verdict::Confirm) {
-                        let advice = "have it read `supersededBy`, or pass --reject-superseded";
-                        tercet::tell!("warning: the program confirms {}, which is {by}; {advice}", event.key);
-                    }
-                    drop(sender.clone().send(choice).await);
-                }
+                Ok(choice) => drop(sender.clone().send(choice).await),
                 Err(why) => session.put_off((event.tag, &event.key), &why, matches!(why, NoVerdict::TimedOut)),
             }
             Ok(())
@@ -141,6 +129,15 @@ struct Undecided {
     is_slow: bool,
 }
 
+/// How far the list of waiting events has been read.
+struct Reading {
+    after: u64,
+    has_more: bool,
+    /// When it was last read from its start, and whether the tenant has got an event since.
+    begun: Instant,
+    has_news: bool,
+}
+
 struct Session<'a> {
     globals: &'a Globals,
     reviewer: Reviewer,
@@ -171,29 +168,47 @@ impl Session<'_> {
 
     /// The waiting events that are not being checked or put off.
     fn events(&self) -> impl Stream<Item = Result<WaitingEvent, Failure>> {
-        let pages = stream::unfold((0, true, Instant::now()), move |(mut after, has_more, mut begun)| async move {
-            if !has_more {
-                if self.is_once {
-                    return None;
-                }
-                sleep(POLL).await;
-                let is_due = self.undecided.borrow().values().any(|it| it.due.is_some_and(|due| due <= Instant::now()));
-                if (is_due && begun.elapsed() >= FIRST_RETRY) || begun.elapsed() >= START_OVER {
-                    self.undecided.borrow_mut().retain(|_, it| std::mem::take(&mut it.is_listed) || it.due.is_none());
-                    (after, begun) = (0, Instant::now());
-                }
+        let start = Reading { after: 0, has_more: true, begun: Instant::now(), has_news: false };
+        let pages = stream::unfold(start, move |mut at| async move {
+            if !at.has_more && self.is_once {
+                return None;
             }
-            Some(match self.persist(async || self.reviewer.waiting(after, MAX_WAITING_PAGE).await).await {
-                Ok(page) => {
-                    page.refused.iter().for_each(|refusal| tercet::tell!("warning: {refusal}"));
-                    self.refused.set(self.refused.get() + page.refused.len());
-                    let events = self.take_up(page.events).into_iter().map(Ok);
-                    (Vec::from_iter(events), (page.next, page.has_more, begun))
-                }
-                Err(failure) => (vec![Err(failure)], (after, false, begun)),
-            })
+            let wait = if at.has_more { Duration::ZERO } else { self.wait_or_start_over(&mut at) };
+
+            let asked = Instant::now();
+            let page =
+                self.persist(async || self.reviewer.waiting_within(at.after, MAX_WAITING_PAGE, wait).await).await;
+            let page = match page {
+                Ok(page) => page,
+                Err(failure) => return Some((vec![Err(failure)], Reading { has_more: false, ..at })),
+            };
+            if page.events.is_empty() && !wait.is_zero() {
+                sleep_until(asked + POLL).await;
+            }
+
+            page.refused.iter().for_each(|refusal| tercet::tell!("warning: {refusal}"));
+            self.refused.set(self.refused.get() + page.refused.len());
+            let has_news = at.has_news || (!wait.is_zero() && page.next > at.after);
+            let events = Vec::from_iter(self.take_up(page.events).into_iter().map(Ok));
+            Some((events, Reading { after: page.next, has_more: page.has_more, has_news, ..at }))
         });
         pages.flat_map(stream::iter)
+    }
+
+    /// At the end of the list, returns how long to wait for news, or goes back to its start. An undecided event is read again when
+    /// it is due, and after any news, which may be its withdrawal.
+    fn wait_or_start_over(&self, at: &mut Reading) -> Duration {
+        let (mut undecided, now) = (self.undecided.borrow_mut(), Instant::now());
+        let is_due = |it: &Undecided| it.due.is_some_and(|due| due <= now || at.has_news);
+        let since = now - at.begun;
+        if since < START_OVER && (since < FIRST_RETRY || !undecided.values().any(is_due)) {
+            // An event that is being checked may be put off at any moment.
+            return if undecided.is_empty() { START_OVER - since } else { FIRST_RETRY };
+        }
+
+        undecided.retain(|_, it| std::mem::take(&mut it.is_listed) || it.due.is_none());
+        *at = Reading { after: 0, has_more: true, begun: now, has_news: false };
+        Duration::ZERO
     }
 
     /// The events of a page that are to be checked now.
@@ -202,10 +217,11 @@ impl Session<'_> {
         let mut slow = undecided.values().filter(|it| it.is_slow && it.due.is_none()).count();
         events.retain(|event| {
             let new = Undecided { due: Some(now), pause: FIRST_RETRY, is_listed: true, is_slow: false };
+            let is_forced = event.must_reject.is_some();
             let event = undecided.entry(event.tag).or_insert(new);
             event.is_listed = true;
             let has_room = !event.is_slow || slow < self.most_slow;
-            let is_taken = event.due.take_if(|due| *due <= now && has_room).is_some();
+            let is_taken = event.due.take_if(|due| is_forced || (*due <= now && has_room)).is_some();
             slow += usize::from(is_taken && event.is_slow);
             is_taken
         });
@@ -232,6 +248,10 @@ impl Session<'_> {
             match (result, code) {
                 (Ok(()), _) => self.print(choice, has_confirmers)?,
                 (Err(error), Some(Code::AlreadyVoted)) => tercet::tell!("{error}"),
+                (Err(_), Some(Code::NotConfirmable)) if let Some(rejection) = self.forced_choice(choice).await => {
+                    Box::pin(self.decide(&[rejection])).await?;
+                    continue;
+                }
                 (Err(error), _) => {
                     // One event can be forbidden too, if this confirmer has decided it for another cloud.
                     if code == Some(Code::Forbidden) {
@@ -247,6 +267,12 @@ impl Session<'_> {
             self.undecided.borrow_mut().remove(&choice.tag);
         }
         Ok(())
+    }
+
+    /// The rejection of an event that was corrected, withdrawn or overdue while it was being checked.
+    async fn forced_choice(&self, refused: &Choice) -> Option<Choice> {
+        let event = self.reviewer.event(&refused.event, Some(refused.content_hash)).await.ok()?;
+        event.forced_choice().filter(|_| refused.verdict == Verdict::Confirm)
     }
 
     fn print(&self, choice: &Choice, is_reason_stored: bool) -> Result<(), Failure> {

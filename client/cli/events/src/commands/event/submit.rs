@@ -7,9 +7,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tercet::OneCloud;
 use tercet::client::Route;
+use tercet::events::level_name;
 use tercet::events::{BatchItem, Draft, Payload, Receipt, Wait};
 use tercet::import::Prepared;
-use tercet::standing::correction_warnings;
+use tercet::standing::{correction_warning, original_levels};
 use tercet_cli_kit::exit::Failure;
 use tercet_cli_kit::meters::warn_at_submission;
 use tercet_cli_kit::output;
@@ -21,6 +22,7 @@ use tercet_core::cloudevents::{is_json, to_structured};
 use tercet_core::content::Content;
 use tercet_core::events::Level;
 use tercet_core::ids::{CloudId, EventKey, TenantId};
+use tercet_core::index::EXPIRY_TIME;
 use tercet_core::quote::option;
 use tercet_core::text;
 
@@ -63,13 +65,16 @@ pub struct Submit {
     /// When it happened, in RFC 3339. The feed orders by it. It has no default, because a retry must give the same
     #[arg(long, value_name = "TIME", requires = "kind")]
     time: Option<String>,
+    /// The deadline, in RFC 3339, after which operators and confirmers can only reject the event
+    #[arg(long, value_name = "TIME", requires = "kind")]
+    expires: Option<String>,
     /// Wait until the event reaches this level
     #[arg(long, value_enum, value_name = "LEVEL")]
     wait: Option<WaitArg>,
     /// Submit only to this cloud, without failover
     #[arg(long, value_name = "CLOUD")]
     at: Option<CloudId>,
-    /// The ID of an earlier event that this one supersedes. That event stays, and so does any usage that it reported
+    /// The ID of an earlier event that this one corrects. If that waits for a decision, it can then only be rejected. Usage that it reported stays
     #[arg(long, value_name = "ID")]
     supersedes: Option<String>,
     /// The source of the superseded event [default: the same source]
@@ -97,12 +102,13 @@ pub async fn run(globals: &Globals, command: Submit) -> Result<(), Failure> {
     };
 
     let receipt = submit(client.one_cloud(&route)).await.map_err(|error| not_accepted(error.into(), &draft))?;
-    if let Some(superseded) = &draft.supersedes {
+    let mut original_level = None;
+    if let Some(original) = &draft.supersedes {
         warn_at_submission(globals, &client, tenant).await;
-        correction_warnings(&client, tenant, &[(&draft.key, Some(superseded))])
-            .await
+        original_level = original_levels(&client, tenant, &[original]).await.remove(original);
+        original_level
+            .and_then(|level| correction_warning(original, level))
             .into_iter()
-            .flatten()
             .for_each(|it| globals.warn(it));
     }
 
@@ -112,7 +118,7 @@ pub async fn run(globals: &Globals, command: Submit) -> Result<(), Failure> {
         Some(wait) => (wait.into(), DEFAULT_WAIT),
         None if said == Level::Quarantined => (Wait::Final, QUARANTINE_CHECK),
         None => {
-            globals.show(receipt, draw)?;
+            globals.show(receipt.map(|receipt| Shown { receipt, original_level }), draw)?;
             if said == Level::Pending {
                 globals.tell(&format!(
                     "PENDING promises one copy, at {cloud}; add `--wait final` to wait until two clouds have voted for it"
@@ -125,7 +131,7 @@ pub async fn run(globals: &Globals, command: Submit) -> Result<(), Failure> {
     let reached =
         super::reach(&client, (tenant, &draft.key, content.get()), submit, (wait, limit), command.at.is_none()).await;
     let level = *reached.as_ref().unwrap_or(if command.wait.is_some() { &Level::Pending } else { &said });
-    globals.show(receipt.map(|receipt| Receipt { level, ..receipt }), draw)?;
+    globals.show(receipt.map(|receipt| Shown { receipt: Receipt { level, ..receipt }, original_level }), draw)?;
     match reached? {
         level if wait.is_met_by(level) || (command.wait.is_none() && level == Level::Pending) => Ok(()),
         level => {
@@ -147,7 +153,8 @@ fn not_accepted(failure: Failure, draft: &Draft) -> Failure {
 impl Submit {
     /// The draft as a CloudEvent, if it has a type. It is read like a line of an import, so both give the same content.
     fn cloud_event(&self, draft: &Draft, tenant: &TenantId) -> Result<Option<BatchItem>, Failure> {
-        let given = [("subject", &self.subject), ("time", &self.time), ("type", &self.kind)];
+        let given =
+            [(EXPIRY_TIME, &self.expires), ("subject", &self.subject), ("time", &self.time), ("type", &self.kind)];
         let attributes =
             given.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value.clone()?))).collect();
         let Some(json) = to_structured(&Content { attributes, ..draft.content(tenant)? }) else { return Ok(None) };
@@ -189,12 +196,23 @@ impl Submit {
     }
 }
 
-fn draw(receipt: &Receipt) -> String {
+#[derive(serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Shown {
+    #[serde(flatten)]
+    receipt: Receipt,
+    /// The level of the event that this one corrects, as a quorum gives it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    original_level: Option<Level>,
+}
+
+fn draw(Shown { receipt, original_level }: &Shown) -> String {
     output::fields(&[
         ("id", receipt.id.clone()),
         ("source", receipt.source.clone()),
         ("tenant", receipt.tenant.to_string()),
         ("level", output::level(receipt.level)),
+        ("original", original_level.map(level_name).unwrap_or_default().into()),
         ("new", if receipt.new { "yes" } else { "no, it already existed" }.into()),
         ("origin", receipt.origin_cloud.to_string()),
         ("content hash", receipt.content_hash.to_string()),

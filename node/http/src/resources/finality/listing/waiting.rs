@@ -1,37 +1,45 @@
 //! The events that wait for an operator or a confirmer of this cloud, and the age of each tenant's oldest. An event that has stopped
 //! waiting never waits again, so later searches skip it.
 
-use super::{MAX_SCANNED, READ_RUN, corrections};
-use crate::Context;
+use super::{MAX_SCANNED, READ_RUN};
 use crate::error::Problem;
 use crate::request::{Params, Search};
+use crate::resources::finality::corrections::expect_all_known;
 use crate::resources::finality::view;
 use crate::resources::metrics::Seconds;
 use crate::rights::Caller;
 use crate::routes::{Routes, routes};
+use crate::waits::MAX_WAIT;
+use crate::{Context, Stopping};
 use axum::Json;
 use axum::extract::State;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 use serde::Deserialize;
 use std::sync::Arc;
-use tercet_api::confirmers::{MAX_WAITING_PAGE, Related, WaitingEvents};
+use std::time::Duration;
+use tercet_api::confirmers::{MAX_CORRECTIONS, MAX_WAITING_PAGE, Related, WaitingEvents};
 use tercet_api::schemas::Name;
 use tercet_core::accounts::Right;
 use tercet_core::confirmers;
 use tercet_core::ids::{EventKey, TenantId};
+use tercet_core::index::{self, Obsolete};
 use tercet_core::read::EventView;
+use tercet_core::records::Fatal;
 use tercet_core::rejection::Rejection;
 use tercet_core::tenants::Confirm;
+use tercet_core::time::WallMillis;
 use tercetd_host::mutex::lock;
+use tercetd_raft::View;
+use tokio::time::{Instant, sleep_until};
 use utoipa::IntoParams;
 
 /// A page ends once its payloads have this many bytes.
 const MAX_PAGE_BYTES: usize = 1 << 20;
 
-/// `?after=&limit=`.
+/// `?after=&limit=&timeoutMs=`.
 #[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct WaitingSearch {
     /// Continue after this position: the `next` of the previous page.
@@ -40,6 +48,10 @@ pub struct WaitingSearch {
     /// At most 256, which is also the default.
     #[param(minimum = 1, maximum = 256)]
     limit: Option<usize>,
+    /// If no event waits after that position, wait so long for one: at most 60000. While an earlier one waits, any other
+    /// event of the tenant ends the wait too, because it may be its correction or withdrawal.
+    #[serde(default)]
+    timeout_ms: u64,
 }
 
 pub fn routes() -> Routes {
@@ -60,6 +72,7 @@ pub async fn list_waiting(
     State(context): State<Arc<Context>>,
     Params(tenant): Params<TenantId>,
     Search(search): Search<WaitingSearch>,
+    stopping: Stopping,
 ) -> Result<Json<WaitingEvents>, Problem> {
     let limit = search.limit.unwrap_or(MAX_WAITING_PAGE);
     if !(1..=MAX_WAITING_PAGE).contains(&limit) {
@@ -69,7 +82,7 @@ pub async fn list_waiting(
     if tenant.confirm != Confirm::Manual || tenant.id.is_reserved() {
         return Err(Rejection::NotManual(tenant.id).into());
     }
-    let Found { events, next, has_more } = find(&context, &tenant.id, search.after, limit).await?;
+    let Found { events, next, has_more } = find_or_wait(&context, &stopping, &tenant.id, &search, limit).await?;
     let mut page = WaitingEvents::default();
     (page.next, page.has_more) = (next, has_more);
     page.confirmers = replica.read(|view| {
@@ -78,7 +91,7 @@ pub async fn list_waiting(
     })?;
 
     if !events.is_empty() {
-        corrections::catch_up(&context, &tenant.id).await?;
+        replica.read(|view| Ok(expect_all_known(&view, &tenant.id)))??;
     }
     let mut bytes = 0;
     for (key, event) in events {
@@ -87,17 +100,55 @@ pub async fn list_waiting(
             (page.next, page.has_more) = (last, true);
             break;
         }
-        let tag = event.record.tag;
-        let superseding = corrections::of(&context, &tenant.id, &key, tag)?;
-        bytes += superseding.iter().map(|body| body.content.payload.len()).sum::<usize>();
-
-        let mut related = Related::default();
-        related.superseded_by = superseding.into_iter().map(view::envelope).collect();
-        related.decisions = replica.read(|view| view.state.decisions(view.records, &tenant.id, &tag))?;
+        let (related, size) = replica.read(|view| related(&view, &tenant.id, &event, context.api.env.wall.now()))?;
+        bytes += size;
         page.related.push(related);
         page.events.push(replica.read(|applied| Ok(view::event(applied.state, &tenant, &key, event)))?);
     }
     Ok(Json(page))
+}
+
+/// What bears on the decision about an event, and the size of its corrections' payloads.
+fn related(view: &View<'_>, tenant: &TenantId, event: &EventView, now: WallMillis) -> Result<(Related, usize), Fatal> {
+    let (View { state, records, .. }, tag) = (view, &event.record.tag);
+    let corrections = index::corrections(state, *records, tag, MAX_CORRECTIONS)?;
+    let corrections = Vec::from_iter(corrections.into_iter().filter_map(|it| it.body));
+    let size = corrections.iter().map(|body| body.content.payload.len()).sum();
+
+    let mut related = Related::default();
+    related.superseded_by = corrections.into_iter().map(view::envelope).collect();
+    related.decisions = state.decisions(*records, tenant, tag)?;
+    related.withdrawal = index::withdrawal_of(state, *records, tenant, tag)?.map(view::envelope);
+    related.expired = event.bodies.iter().any(|body| Obsolete::expired(&body.content, now).is_some());
+    Ok((related, size))
+}
+
+async fn find_or_wait(
+    context: &Context,
+    stopping: &Stopping,
+    tenant: &TenantId,
+    search: &WaitingSearch,
+    limit: usize,
+) -> Result<Found, Problem> {
+    let deadline = Instant::now() + Duration::from_millis(search.timeout_ms).min(MAX_WAIT);
+
+    // Listening begins before the search, so that no event falls in between.
+    let news = (search.timeout_ms > 0).then(|| context.waiters.news_of(tenant)).flatten();
+    let mut found = find(context, tenant, search.after, limit).await?;
+    let Some(mut news) = news else { return Ok(found) };
+    while found.events.is_empty() && !found.has_more {
+        tokio::select! {
+            biased;
+            () = sleep_until(deadline) => break,
+            () = stopping.wait() => break,
+            _ = news.changed() => {}
+        }
+        found = find(context, tenant, found.next, limit).await?;
+        if found.events.is_empty() && !find(context, tenant, 0, 1).await?.events.is_empty() {
+            break;
+        }
+    }
+    Ok(found)
 }
 
 struct Found {
@@ -140,21 +191,23 @@ async fn find(context: &Context, tenant: &TenantId, after: u64, limit: usize) ->
     Ok(found)
 }
 
-/// The age of the oldest waiting event in each manual tenant that the caller may read. A tenant has no series until a search has
-/// got that far.
+/// The age of the oldest waiting event, and the confirmers' silence, in each manual tenant that the caller may read. A tenant has
+/// no series until a search has got that far.
 pub async fn metrics(context: &Context, caller: Option<&Caller>) -> Result<Registry, Problem> {
     let tenants = context.api.replica.read(|view| {
         let manual = view.state.tenants().into_iter().filter(|tenant| tenant.confirm == Confirm::Manual);
         let visible = manual.filter(|tenant| caller.is_some_and(|caller| caller.may(&tenant.id, Right::Viewer)));
         Ok(Vec::from_iter(visible.map(|tenant| tenant.id.clone())))
     })?;
-    let ages = Family::<[(&str, String); 1], Seconds>::default();
+    let [ages, silences] = [(); 2].map(|()| Family::<[(&str, String); 1], Seconds>::default());
     for tenant in tenants {
         let Found { events, has_more, .. } = find(context, &tenant, 0, 1).await?;
         let oldest = events.first().and_then(|(_, event)| event.bodies.first());
         let age = oldest.map(|body| context.api.env.wall.now().0.saturating_sub(body.envelope.created_at.0));
         if let Some(age) = age.or((!has_more).then_some(0)) {
-            ages.get_or_create(&[("tenant", tenant.to_string())]).set(age as f64 / 1000.0);
+            let (labels, age) = ([("tenant", tenant.to_string())], Duration::from_millis(age));
+            ages.get_or_create(&labels).set(age.as_secs_f64());
+            silences.get_or_create(&labels).set(age.min(context.waiters.silence_of(&tenant)).as_secs_f64());
         }
     }
     let mut registry = Registry::with_prefix("tercet");
@@ -162,6 +215,11 @@ pub async fn metrics(context: &Context, caller: Option<&Caller>) -> Result<Regis
         "oldest_waiting_event_seconds",
         "Age of the oldest event that waits for this cloud's decision",
         ages,
+    );
+    registry.register(
+        "confirmers_silent_seconds",
+        "How long events have waited without any decision at this cloud",
+        silences,
     );
     Ok(registry)
 }

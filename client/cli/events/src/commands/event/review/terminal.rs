@@ -15,6 +15,11 @@ pub async fn ask(session: &Session<'_>) -> Result<(), Failure> {
     let (mut events, has_reasons) = (std::pin::pin!(session.events()), session.reviewer.has_confirmers().await?);
     while let Some(event) = events.next().await {
         let event = event?;
+        if let Some(rejection) = event.forced_choice() {
+            session.decide(&[rejection]).await?;
+            continue;
+        }
+
         // A line that was typed earlier must not decide this event.
         stdin::discard_typed_lines();
         output::print(&format!("\n{}\n", draw(&event)))?;
@@ -33,9 +38,6 @@ pub async fn ask(session: &Session<'_>) -> Result<(), Failure> {
                 "q" | "quit" => return Ok(()),
                 _ => continue,
             };
-            if verdict == Verdict::Confirm && !is_meant(&event)? {
-                continue;
-            }
             session.decide(&[event.choice(verdict, reason.trim())]).await?;
             break;
         }
@@ -45,15 +47,6 @@ pub async fn ask(session: &Session<'_>) -> Result<(), Failure> {
         "{} left to decide at this cloud",
         if left == 0 { "no event".into() } else { plural(left, "event") }
     ))
-}
-
-/// Asks again before a superseded event is confirmed, because its correction can be confirmed too.
-fn is_meant(event: &WaitingEvent) -> Result<bool, Failure> {
-    let Some(by) = event.superseded() else { return Ok(true) };
-    stdin::discard_typed_lines();
-    output::part(&format!("It is {by}, and both can become FINAL. Type yes to confirm it anyway: "))?;
-    let line = std::io::stdin().lines().next().and_then(Result::ok).unwrap_or_default();
-    Ok(line.trim().eq_ignore_ascii_case("yes"))
 }
 
 fn draw(event: &WaitingEvent) -> String {
@@ -68,9 +61,5 @@ fn draw(event: &WaitingEvent) -> String {
     // These come last, so that a long payload does not push them off the screen.
     rows.extend(event.decisions.iter().map(|decision| ("decision", visible(&describe(decision)))));
     rows.extend(event.why_offered().map(|why| ("note", why.to_owned())));
-    for correction in &event.superseded_by {
-        let payload = content::shortened(&content::payload(correction));
-        rows.push(("SUPERSEDED BY", visible(&format!("{}: {payload}", correction.id))));
-    }
     output::fields(&rows)
 }
