@@ -249,7 +249,11 @@ for shown, prompt, typed in [
     python.arg(cluster.scratch().join("at-aws.toml"));
     let mut python = Process::start(python);
     assert!(python.wait(LIMIT).success(), "{}", python.output());
-    for (id, said) in [("first", ["confirm", "fine"]), ("second", ["reject", "superseded by third"]), ("third", ["reject", "unknown payee"])] {
+    for (id, said) in [
+        ("first", ["confirm", "fine"]),
+        ("second", ["reject", "superseded by third"]),
+        ("third", ["reject", "unknown payee"]),
+    ] {
         let decision = decision_at_aws(&shop, id);
         assert_eq!([&decision["verdict"], &decision["reason"]], said);
     }

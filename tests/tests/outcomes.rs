@@ -21,7 +21,9 @@ fn try_pay(shop: &Cli, id: &str, subject: &str, more: &[&str]) -> Output {
 fn pay(shop: &Cli, id: &str, subject: &str, more: &[&str]) {
     try_pay(shop, id, subject, more).ok();
     for cloud in CLOUDS {
-        eventually("each cloud has it", LIMIT, || check(on(shop, "get", id, &["--cloud", cloud]).code == 0, String::new));
+        eventually("each cloud has it", LIMIT, || {
+            check(on(shop, "get", id, &["--cloud", cloud]).code == 0, String::new)
+        });
     }
 }
 
@@ -115,7 +117,10 @@ fn an_event_has_one_correction_and_that_needs_its_original() {
     pay(&shop, "fix-1", "ann", &["--supersedes", "p"]);
     says(correct("fix-2", "p"), 3, "fix-1");
     says(correct("fix-2", "fix-1"), 3, "is itself a correction");
-    assert_eq!(on(&shop, "get", "p", &["-o", "json"]).json()["correctedBy"], json!([{ "source": "/shop", "id": "fix-1" }]));
+    assert_eq!(
+        on(&shop, "get", "p", &["-o", "json"]).json()["correctedBy"],
+        json!([{ "source": "/shop", "id": "fix-1" }])
+    );
 
     decide(&confirmers, "reject", "fix-1");
     says(correct("fix-2", "fix-1"), 3, "is itself a correction");
@@ -126,7 +131,8 @@ fn an_event_has_one_correction_and_that_needs_its_original() {
     // In a file, an earlier line counts as known, and as a correction.
     let line = |id, of: Option<&str>| json!({ "specversion": "1.0", "id": id, "source": "/s", "type": "t", "supersedesid": of });
     let file = cluster.scratch().join("events.jsonl");
-    std::fs::write(&file, format!("{}\n{}\n{}\n", line("a", None), line("b", Some("a")), line("c", Some("a")))).unwrap();
+    std::fs::write(&file, format!("{}\n{}\n{}\n", line("a", None), line("b", Some("a")), line("c", Some("a"))))
+        .unwrap();
     let imported = cluster.cli().run(&["event", "import", file.to_str().unwrap()]);
     assert!(imported.code != 0 && imported.stderr.contains("already corrected"), "{}", imported.stderr);
     assert_eq!(["b", "c"].map(|id| cluster.cli().run(&["event", "get", id, "--source", "/s"]).code), [0, 3]);
@@ -194,7 +200,8 @@ fn a_tenant_that_turns_its_index_on_finds_its_earlier_events() {
     cli.run(&["apply", "-f", index.to_str().unwrap()]).ok();
     try_pay(&cli, "later", "c-1", &["--wait", "final"]).ok();
     let all = cli.json(&["event", "list", "--subject", "c-1", "--all"]);
-    let ids = std::collections::BTreeSet::from_iter(all["events"].as_array().unwrap().iter().map(|it| it["id"].to_string()));
+    let ids =
+        std::collections::BTreeSet::from_iter(all["events"].as_array().unwrap().iter().map(|it| it["id"].to_string()));
     assert_eq!(ids.len(), 1_201);
 }
 
@@ -225,7 +232,8 @@ fn a_viewer_exports_a_period_and_no_changed_file_verifies() {
     let (file, trust) = (cluster.scratch().join("pay.period"), cluster.data_dir().join("trust.json"));
     let (file, trust) = (file.to_str().unwrap(), trust.to_str().unwrap());
     let export = |more: &[&str]| confirmers[1].run(&[&["audit", "export", "--out", file], more].concat());
-    let verify = |more: &[&str]| Cli::offline().run(&[&["verify", file, "--trust", trust, "-o", "json"], more].concat());
+    let verify =
+        |more: &[&str]| Cli::offline().run(&[&["verify", file, "--trust", trust, "-o", "json"], more].concat());
     let listed = || outcomes(verify(&["--expect", "period"]).ok().json()["events"].as_array().unwrap());
     export(&["--since", "2026-01", "--tenant", "default"]).expect(3);
     admin.run(&["audit", "export", "--out", file, "--since", "2026-01", "--tenant", "system"]).expect(3);
@@ -235,7 +243,8 @@ fn a_viewer_exports_a_period_and_no_changed_file_verifies() {
     export(&["--since", &since]).ok();
     assert_eq!(listed(), ["no rejected", "yes confirmed"]);
 
-    let keys = [1, 2].map(|at| format!("--confirmer={}={}", CLOUDS[at], confirmers[at].json(&["whoami"])["key"].as_str().unwrap()));
+    let keys = [1, 2]
+        .map(|at| format!("--confirmer={}={}", CLOUDS[at], confirmers[at].json(&["whoami"])["key"].as_str().unwrap()));
     verify(&[&keys[0], &keys[1]]).ok();
     verify(&[&keys[0]]).expect(3);
 
@@ -244,7 +253,9 @@ fn a_viewer_exports_a_period_and_no_changed_file_verifies() {
                       try: assert len(verify.period(open(sys.argv[1], 'rb').read(), verify.load_trust(sys.argv[2])).events) == 2\n\
                       except verify.Refused: sys.exit(3)";
         let mut python = Command::new("python3");
-        python.args(["-c", script, file, trust]).env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/../client/python/src"));
+        python
+            .args(["-c", script, file, trust])
+            .env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/../client/python/src"));
         python.status().unwrap().code()
     };
     let has_python = !tercet_needs::Need::Python.lacks("python3");

@@ -115,7 +115,15 @@ fn the_guide_to_confirmers_runs_as_typed() {
     if tercet_needs::Need::Python.lacks("python3") {
         return;
     }
-    let expected = ["waits for a confirmation", "matches invoice 17", "pay-9 is rejected", "not below 1,000", "VERIFIED", "olga", "piet"];
+    let expected = [
+        "waits for a confirmation",
+        "matches invoice 17",
+        "pay-9 is rejected",
+        "not below 1,000",
+        "VERIFIED",
+        "olga",
+        "piet",
+    ];
     run(&script(&["docs/use/confirmers.md"]), &expected);
 }
 
