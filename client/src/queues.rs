@@ -172,9 +172,9 @@ fn millis(time: Duration) -> u64 {
 /// The bytes that a message was published with.
 pub fn payload(message: &Message) -> Result<Vec<u8>, Error> {
     let bytes = match (&message.payload, &message.payload_base64) {
-        (Some(json), _) if is_json(&message.content_type) => Some(json.get().into()),
-        (Some(text), _) => serde_json::from_str(text.get()).ok().map(String::into_bytes),
-        (None, bytes) => BASE64_STANDARD.decode(bytes.as_deref().unwrap_or_default()).ok(),
+        (Some(json), None) if is_json(&message.content_type) => Some(json.get().into()),
+        (Some(text), None) => serde_json::from_str(text.get()).ok().map(String::into_bytes),
+        (_, bytes) => BASE64_STANDARD.decode(bytes.as_deref().unwrap_or_default()).ok(),
     };
     bytes.ok_or_else(|| Error::Invalid(format!("the payload of message {} cannot be read", message.id)))
 }

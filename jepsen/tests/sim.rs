@@ -55,7 +55,7 @@ fn a_campaign_fails_if_too_few_seeds_exercise_an_invariant() {
 fn chosen_faults_take_effect_and_the_run_says_so_in_a_few_lines() {
     let faults = "kill-node,isolate-cloud,disk-full";
     let (good, told, errors) =
-        jepsen(&["sim", "--seeds", "60", "--sim-time", "30s", "--faults", faults, "--check", "--report"]);
+        jepsen(&["sim", "--seeds", "60", "--sim-time", "30s", "--faults", faults, "--report"]);
     assert!(good && errors.is_empty() && told.lines().count() <= 20, "{told}\n{errors}");
     let injected = told.lines().find(|line| line.starts_with("faults")).expect("a line of faults");
     assert!(faults.split(',').all(|fault| injected.contains(fault)), "{told}");
@@ -63,11 +63,8 @@ fn chosen_faults_take_effect_and_the_run_says_so_in_a_few_lines() {
 }
 
 #[test]
-fn a_run_that_proves_nothing_says_so_last_and_fails_only_with_check() {
-    let quiet = ["sim", "--seeds", "60", "--sim-time", "1s"];
-    let (good, told, errors) = jepsen(&quiet);
-    assert!(good && told.lines().last().unwrap().starts_with("PASS, but the run proves nothing"), "{told}\n{errors}");
-    let (good, told, errors) = jepsen(&[&quiet[..], &["--check"]].concat());
+fn a_run_that_proves_nothing_says_so_last_and_fails() {
+    let (good, told, errors) = jepsen(&["sim", "--seeds", "60", "--sim-time", "1s"]);
     assert!(!good && told.lines().last().unwrap().starts_with("FAIL: the run proves nothing"), "{told}\n{errors}");
 }
 

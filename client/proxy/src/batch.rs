@@ -4,6 +4,8 @@ use crate::cluster::Proof;
 use crate::error::Failure;
 use axum::response::Response;
 use serde::Serialize;
+use tercet_api::lenient;
+use tercet_core::rejection::Code;
 use utoipa::ToSchema;
 
 /// One item, or an array of them. The routes keep each item's text, so this type only describes their body.
@@ -45,5 +47,14 @@ pub fn respond<T: Serialize>(
     if !is_batch && let Some(result) = all.next() {
         return Ok(proof.json(Results::One(result?)));
     }
-    Ok(proof.json(Results::Many { results: all.map(|it| it.map_or_else(ItemResult::Error, ItemResult::Ok)).collect() }))
+
+    // Many programs look only at the status.
+    let results = Vec::from_iter(all.map(|it| it.map_or_else(ItemResult::Error, ItemResult::Ok)));
+    match results.iter().filter(|it| matches!(it, ItemResult::Error(_))).count() {
+        0 => Ok(proof.json(Results::Many { results })),
+        failed => {
+            let failure = Failure::new(Code::PartlyRefused, lenient::partly_refused(failed, results.len()));
+            Ok(proof.of(failure.with("results", results)))
+        }
+    }
 }

@@ -31,6 +31,8 @@ struct ProblemWithExtras {
     rejections: Option<Vec<RejectedAt>>,
     /// With `stale_token` from the feed or the audit log: the cursor to go on at.
     resume_from: Option<String>,
+    /// With `partly_refused`: each item's result, as `ok` or `error`.
+    results: Option<Vec<serde_json::Value>>,
     /// For a correction: the level of its original.
     original_level: Option<LevelName>,
 }

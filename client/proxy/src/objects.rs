@@ -56,6 +56,10 @@ async fn read(
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 struct ChangeSearch {
+    /// Go on even if the change loses or exposes data, or loses money.
+    #[serde(default)]
+    accept_loss: bool,
+    /// Refuse such a change in a plan too.
     #[serde(default)]
     refuse_loss: bool,
     #[serde(default)]
@@ -149,12 +153,15 @@ async fn apply(
 
 async fn change(cluster: &Cluster, wanted: &[Wanted], search: &ChangeSearch) -> Result<Response, Failure> {
     let ids: Vec<ObjectId> = wanted.iter().map(|it| it.id.clone()).collect();
-    let mode = Mode { is_plan: search.plan, refuses_loss: search.refuse_loss };
+    let mode = Mode { is_plan: search.plan, accepts_loss: (search.accept_loss || search.plan) && !search.refuse_loss };
     let mut attempt = 1;
     loop {
         let mut steps = Vec::new();
         for (wanted, stored) in wanted.iter().zip(cluster.objects(&ids).await?) {
             steps.extend(Step::new(wanted, stored.as_ref())?);
+            if wanted.fields.is_none() && stored.is_none() {
+                cluster.expect_deletable(&wanted.id).await?;
+            }
         }
         match cluster.change(steps, &search.why, mode).await {
             Err(failure) if failure.is(Code::ChangeConflict) && attempt < ATTEMPTS => attempt += 1,

@@ -6,11 +6,12 @@
 
 use crate::cluster::Cluster;
 use crate::error::Failure;
-use crate::reads::{Relayed, fresh_answer};
+use crate::reads::{fresh_answer, fresh_answer_on, relay_edited};
 use axum::response::Response;
 use serde_json::Value;
-use tercet::Error;
-use tercet::http::Call;
+use tercet::client::Route;
+use tercet::http::{Answer, Call};
+use tercet::{Error, Unverified};
 use tercet::queues::ShownMessages;
 use tercet_api::queues::{Messages, QueueStats};
 use tercet_core::ids::CloudId;
@@ -23,8 +24,8 @@ const NUMBER_BITS: u32 = 48;
 pub async fn events(cluster: &Cluster, call: Call, after: u64) -> Result<Response, Failure> {
     let usual = cluster.client.preferred();
     let page = read(cluster, call, place(cluster, usual, after)).await?;
-    let offset = offset(cluster, usual, page.answer.cloud());
-    Ok(page.respond(|body| {
+    let offset = offset(cluster, usual, page.cloud());
+    Ok(relay_edited(page, |body| {
         let mut page: Value = serde_json::from_slice(body).ok().filter(|_| offset > 0)?;
         let shift = |number: Option<&mut Value>| {
             if let Some(number) = number.filter(|it| it.is_u64()) {
@@ -45,7 +46,6 @@ pub async fn messages(cluster: &Cluster, call: Call, after: u64) -> Result<Respo
             Some(cloud) => cluster.client.only(cloud).json::<QueueStats>(&stats_call).await.map_err(Error::from)?,
             None => fresh_answer(cluster, &stats_call)
                 .await?
-                .answer
                 .try_map(|it| it.json())
                 .map_err(tercet::ReplyError::from)?,
         };
@@ -57,7 +57,7 @@ pub async fn messages(cluster: &Cluster, call: Call, after: u64) -> Result<Respo
     let page = read(cluster, call, place.clone()).await?;
 
     // A cloud that is not the home passes the request on, so the numbers may be another cloud's.
-    let (usual, lister) = stats(Some(page.answer.cloud())).await?;
+    let (usual, lister) = stats(Some(page.cloud())).await?;
     if let Some((cloud, _)) = place.filter(|(cloud, _)| *cloud != lister) {
         let detail = format!(
             "the queue has moved from {cloud} to {lister}, which numbers its messages anew; list them without after"
@@ -65,7 +65,7 @@ pub async fn messages(cluster: &Cluster, call: Call, after: u64) -> Result<Respo
         return Err(Failure::new(Code::StaleToken, detail));
     }
     let offset = offset(cluster, &usual, &lister);
-    Ok(page.respond(|body| {
+    Ok(relay_edited(page, |body| {
         let Messages { mut messages } = serde_json::from_slice(body).ok()?;
         messages.iter_mut().for_each(|message| message.seq = message.seq.map(|seq| seq | offset));
         serde_json::to_vec(&ShownMessages::from(messages)).ok()
@@ -73,9 +73,9 @@ pub async fn messages(cluster: &Cluster, call: Call, after: u64) -> Result<Respo
 }
 
 /// Reads a first page from any cloud, and a further one from its own.
-async fn read(cluster: &Cluster, call: Call, place: Option<(CloudId, u64)>) -> Result<Relayed, Failure> {
+async fn read(cluster: &Cluster, call: Call, place: Option<(CloudId, u64)>) -> Result<Unverified<Answer>, Failure> {
     let Some((cloud, after)) = place else { return fresh_answer(cluster, &call).await };
-    let page = Relayed::from_cloud(cluster, &cloud, &call.query("after", after)).await;
+    let page = fresh_answer_on(cluster, &Route::Only(cloud.clone()), &call.query("after", after)).await;
     page.map_err(|mut failure| {
         if failure.0.retryable {
             failure.0.detail +=

@@ -5,7 +5,7 @@ use crate::cluster::{AT_ONCE, Cluster};
 use crate::error::Failure;
 use futures::stream::{StreamExt, TryStreamExt, iter};
 use serde::Serialize;
-use tercet::plan::{Action, Edit, Guarded, spec_of};
+use tercet::plan::{Action, Edit, Guarded, LOSES, spec_of};
 use tercet::{Agreed, Error};
 use tercet_api::kinds::{self, Kind, Scope, Spec};
 use tercet_api::objects::{ChangeAnswer, Object, Standing};
@@ -69,8 +69,8 @@ pub struct Applied {
 pub struct Mode {
     /// The clouds only judge it.
     pub is_plan: bool,
-    /// It fails if it would lose data or money.
-    pub refuses_loss: bool,
+    /// It goes on even if it loses data or money.
+    pub accepts_loss: bool,
 }
 
 impl Step {
@@ -170,6 +170,14 @@ impl Cluster {
         iter(reads).buffered(AT_ONCE).try_collect().await
     }
 
+    /// Fails if this account may not delete an object that it does not see. The object may exist, so success would be false.
+    pub async fn expect_deletable(&self, id: &ObjectId) -> Result<(), Failure> {
+        match self.client.check_edits(&self.author()?, &[Edit::new(id.clone(), None, None)]).await? {
+            Some(problem) if problem.code == Code::Forbidden.as_str() => Err(Error::Refused(Box::new(problem)).into()),
+            _ => Ok(()),
+        }
+    }
+
     /// Passes the steps through the planner's guards, and marks their losses.
     async fn review(&self, steps: Vec<Step>, mode: Mode) -> Result<Applied, Failure> {
         let mut applied = Applied { changes: Vec::new(), planned: mode.is_plan, change: None, warnings: Vec::new() };
@@ -183,9 +191,10 @@ impl Cluster {
             }
 
             let losses = self.client.edit_losses(&step.edit).await;
-            if mode.refuses_loss && !losses.all.is_empty() {
-                let detail =
-                    format!("{} loses data or money, so nothing was changed: {}", step.edit.id, losses.all.join("; "));
+            if !mode.accepts_loss && !losses.all.is_empty() {
+                let (id, all) = (&step.edit.id, losses.all.join("; "));
+                let advice = "if that is intended, change it at /v1/objects with ?acceptLoss=true";
+                let detail = format!("{id} {LOSES}, so nothing was changed: {all}; {advice}");
                 return Err(Failure::invalid(detail).with("losses", losses.all));
             }
 

@@ -13,13 +13,11 @@ use axum::routing::get;
 use axum::{Json, Router};
 use std::cell::Cell;
 use std::sync::Arc;
-use tercet::client::{Patience, Route};
+use tercet::client::Route;
 use tercet::http::{Answer, Call};
-use tercet::{Client, Error, OneCloud, Unverified};
+use tercet::{Error, OneCloud, Unverified};
 use tercet_api as api;
-use tercet_api::health::{STALE_HEADER, Stale};
 use tercet_api::objects::Objects;
-use tercet_core::ids::CloudId;
 use tercet_core::quote::shown;
 use utoipa::openapi::path::{OperationBuilder, ParameterBuilder, ParameterIn};
 use utoipa::openapi::{
@@ -52,18 +50,6 @@ const ROUTES: [(&str, Describe); 16] = [
 /// The query parameters of those routes.
 const PARAMETERS: [&str; 11] =
     ["after", "decisions", "deleted", "from", "kind", "level", "limit", "month", "revision", "running", "stage"];
-
-tokio::task_local! {
-    /// Why the answer that this task just got may be stale.
-    static STALE: Cell<Option<Stale>>;
-}
-
-pub fn watch_for_stale(client: &Client) {
-    client.transport().on_stale(|_, stale| {
-        // Only `ask` listens.
-        let _ = STALE.try_with(|cell| cell.set(Some(stale)));
-    });
-}
 
 pub fn routes() -> Router<Arc<Cluster>> {
     ROUTES.into_iter().fold(Router::new(), |router, (path, _)| router.route(path, get(read)))
@@ -126,7 +112,7 @@ async fn read(
     match route.as_str() {
         EVENTS => paging::events(&cluster, call, after).await,
         MESSAGES => paging::messages(&cluster, call, after).await,
-        route if route.starts_with(MESSAGES) => Ok(fresh_answer(&cluster, &call).await?.respond(with_reason)),
+        route if route.starts_with(MESSAGES) => Ok(relay_edited(fresh_answer(&cluster, &call).await?, with_reason)),
         _ if needs_quorum => objects(&cluster, &call).await,
         _ => relay(&cluster, &call).await,
     }
@@ -142,60 +128,26 @@ async fn objects(cluster: &Cluster, call: &Call) -> Result<Response, Failure> {
 
 /// Passes on one cloud's answer as it is.
 pub async fn relay(cluster: &Cluster, call: &Call) -> Result<Response, Failure> {
-    Ok(fresh_answer(cluster, call).await?.respond(|_| None))
+    Ok(Proof::No.relay(fresh_answer(cluster, call).await?))
 }
 
-/// One cloud's answer, and why it may be stale.
-pub struct Relayed {
-    pub answer: Unverified<Answer>,
-    stale: Option<Stale>,
+/// Passes on one cloud's answer, whose body `edit` may replace.
+pub fn relay_edited(answer: Unverified<Answer>, edit: impl Fn(&[u8]) -> Option<Vec<u8>>) -> Response {
+    Proof::No.relay(answer.map(|mut answer| {
+        answer.body = edit(&answer.body).map_or(answer.body, Into::into);
+        answer
+    }))
 }
 
-impl Relayed {
-    /// Reads from this cloud alone.
-    pub async fn from_cloud(cluster: &Cluster, cloud: &CloudId, call: &Call) -> Result<Self, Failure> {
-        let (answer, stale) = ask(&cluster.client.only(cloud), call).await;
-        Ok(Self { answer: answer?, stale })
-    }
-
-    /// The response, which carries the mark of a stale answer. `edit` may replace the body.
-    pub fn respond(self, edit: impl Fn(&[u8]) -> Option<Vec<u8>>) -> Response {
-        let mut response = Proof::No.relay(self.answer.map(|mut answer| {
-            answer.body = edit(&answer.body).map_or(answer.body, Into::into);
-            answer
-        }));
-        if let Some(stale) = self.stale {
-            response.headers_mut().insert(STALE_HEADER, HeaderValue::from_static(stale.as_str()));
-        }
-        response
-    }
+/// Reads from the first cloud that is up to date.
+pub async fn fresh_answer(cluster: &Cluster, call: &Call) -> Result<Unverified<Answer>, Failure> {
+    fresh_answer_on(cluster, &cluster.clouds().into_iter().next().map_or(Route::Any, Route::Prefer), call).await
 }
 
-/// Reads from the first cloud that does not mark its answer as stale, or else from the first that answers.
-pub async fn fresh_answer(cluster: &Cluster, call: &Call) -> Result<Relayed, Failure> {
-    let (mut fallback, mut was_refused) = (None, false);
-    for cloud in cluster.clouds() {
-        let (route, patience) = match fallback {
-            None => (Route::Prefer(cloud), cluster.client.patience()),
-            Some(_) => (Route::Only(cloud), Patience::once(TURN)),
-        };
-        match ask(&cluster.client.one_cloud(&route).with_patience(patience), call).await {
-            (answer, Some(stale)) => fallback = fallback.or(Some((answer, stale))),
-            (Err(error), None) if fallback.is_some() && error.is_retryable() => {}
-            // It takes the refusals of both other clouds to overrule a stale answer.
-            (Err(_), None) if fallback.is_some() && !was_refused => was_refused = true,
-            (answer, None) => return Ok(Relayed { answer: answer?, stale: None }),
-        }
-    }
-    let (answer, stale) = fallback.expect("a context has a cloud");
-    Ok(Relayed { answer: answer?, stale: Some(stale) })
-}
-
-async fn ask(cloud: &OneCloud, call: &Call) -> (Result<Unverified<Answer>, Error>, Option<Stale>) {
+pub async fn fresh_answer_on(cluster: &Cluster, route: &Route, call: &Call) -> Result<Unverified<Answer>, Failure> {
     // A URL cannot carry these segments, so the node would get another path.
     if call.path.iter().any(|segment| matches!(segment.as_str(), "." | "..")) {
-        return (Err(Error::Invalid("a name in the path cannot be . or ..".into())), None);
+        return Err(Failure::invalid("a name in the path cannot be . or .."));
     }
-    let asked = async { (cloud.send(call).await.map_err(Error::from), STALE.with(Cell::take)) };
-    STALE.scope(Cell::new(None), asked).await
+    Ok(cluster.client.one_cloud(route).fresh().send(call).await.map_err(Error::from)?)
 }

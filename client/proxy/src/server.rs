@@ -72,7 +72,6 @@ impl Proxy {
     /// Reads the context's files. It contacts no cloud, so a proxy can start during an outage.
     pub fn new(context: Context, options: Options, session_folder: PathBuf) -> Result<Self, Error> {
         let client = Client::new(&context, options.cloud.as_ref(), Patience::interactive(options.timeout))?;
-        reads::watch_for_stale(&client);
         let cluster = Arc::new(Cluster::new(context, client, options.timeout, options.account_key)?);
         Ok(Self { sessions: Sessions::new(&cluster, session_folder), cluster, adapters: Vec::new(), health: None })
     }

@@ -46,7 +46,8 @@ impl Call<'_> {
         let (name, asked) = (self.queue_name()?, self.parse::<Get>()?.attribute_names.unwrap_or_default());
         let is_asked = |attribute: &str| asked.iter().any(|it| it == attribute || it == "All");
         let stored = self.sqs.stored(&name).await?;
-        let mut all = self.describe(&name, &stored.existing()?);
+        let definition = stored.existing()?;
+        let mut all = self.describe(&name, &definition);
         let created_ms = if is_asked(CREATED) { self.sqs.created_ms(&stored).await? } else { None };
         let times = [(CREATED, created_ms), ("LastModifiedTimestamp", stored.modified_ms())];
         all.extend(times.map(|(attribute, ms)| (attribute, ms.map(|ms| (ms / 1000).to_string()))));
@@ -57,9 +58,12 @@ impl Call<'_> {
             for (_, source) in self.sqs.keeping_sources(&opened).await? {
                 visible = visible.saturating_add(counts(&source).await?(&[Stage::Dead]));
             }
+
+            // No other queue shows these dead letters.
+            let dead = if definition.dead_letter_queue().is_none() { own(&[Stage::Dead]) } else { 0 };
             let counted = [
                 (VISIBLE, visible),
-                (IN_FLIGHT, own(&[Stage::InFlight])),
+                (IN_FLIGHT, own(&[Stage::InFlight]).saturating_add(dead)),
                 (DELAYED, own(&[Stage::Delayed, Stage::Waiting])),
             ];
             all.extend(counted.map(|(attribute, count)| (attribute, Some(count.to_string()))));

@@ -1,7 +1,7 @@
 //! Sends messages. A send succeeds only once two clouds hold the message.
 //!
 //! SQS drops a FIFO message whose deduplication id it saw in the last five minutes, but Tercet remembers a message id for ever. So the
-//! message id is a hash of the deduplication id and the current minute, unless the queue has that of one of the four minutes before.
+//! message id is a hash of the deduplication id and the current minute, unless the queue has that of one of the five minutes before.
 //! A purged message is no original, so the hash of its id takes the place of that id.
 
 use crate::error::{Error, Kind, invalid, required, within};
@@ -210,7 +210,7 @@ async fn message_id(sqs: &Sqs, opened: &Opened, stored: &Stored, now_ms: u64) ->
         let id = uuid(&digest(&json!([opened.name, settings.generation, group, key, minute]).to_string()));
         skip_purged(sqs, opened, id)
     };
-    let mut ids = try_join_all(Vec::from_iter((0..DEDUPLICATION_MINUTES).map(look_up))).await?;
+    let mut ids = try_join_all(Vec::from_iter((0..=DEDUPLICATION_MINUTES).map(look_up))).await?;
     let earlier = ids.iter().rposition(|(_, is_accepted)| *is_accepted);
     Ok(ids.swap_remove(earlier.unwrap_or(0)).0)
 }

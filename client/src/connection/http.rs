@@ -20,6 +20,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tercet_api::authorities::ClientAuthorities;
 use tercet_api::health::{STALE_HEADER, Stale};
+use tercet_api::lenient;
 use tercet_api::members::VERSIONS_HEADER;
 use tercet_api::problem::MEDIA_TYPE;
 use tercet_api::tolerant;
@@ -547,7 +548,8 @@ impl Transport {
                 return Err(Missed { untrusted: true, ..Failure::Unsent(error).into() });
             }
         };
-        let mut request = client.request(call.method.clone(), call.url(base));
+        // The library returns each item's result and level.
+        let mut request = client.request(call.method.clone(), call.url(base)).header(lenient::HEADER, lenient::VALUE);
         let bearer = lock(&self.credentials).bearer_for(cloud, replacements);
         if let Some(bearer) = bearer.filter(|_| !call.headers.iter().any(|(name, _)| AUTHORIZATION == *name)) {
             request = request.header(AUTHORIZATION, bearer);

@@ -9,10 +9,12 @@ use futures::future::{FutureExt, select_ok};
 use futures::stream::{FuturesUnordered, StreamExt};
 use reqwest::Method;
 use serde::de::DeserializeOwned;
+use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
+use tercet_api::health::UNLESS_STALE_HEADER;
 use tercet_api::unverified::{ANSWERED_BY, Unverified};
 use tercet_core::ids::CloudId;
 use tercet_core::quote::{abridge, inert};
@@ -40,6 +42,8 @@ pub struct OneCloud {
     route: Route,
     /// Whether another cloud has refused already, so that this one is not waited for if it is down.
     is_second: bool,
+    /// Whether a read skips a cloud that may be behind.
+    needs_fresh: bool,
     /// Counts the bytes of the answers, for a list.
     pub(super) received: Option<Arc<AtomicU64>>,
 }
@@ -47,7 +51,7 @@ pub struct OneCloud {
 impl Client {
     /// The calls that one cloud of this route answers.
     pub fn one_cloud(&self, route: &Route) -> OneCloud {
-        OneCloud { client: self.clone(), route: route.clone(), is_second: false, received: None }
+        OneCloud { client: self.clone(), route: route.clone(), is_second: false, needs_fresh: false, received: None }
     }
 
     /// The calls that this cloud answers.
@@ -87,6 +91,12 @@ impl OneCloud {
         Self { route: Route::Only(cloud.clone()), ..self.clone() }
     }
 
+    /// These calls without stale reads: a cloud that may be behind refuses them, and only a quorum can say that something is absent.
+    #[must_use]
+    pub fn fresh(self) -> Self {
+        Self { needs_fresh: true, ..self }
+    }
+
     /// Sends the call, and returns the body as it came.
     pub async fn send(&self, call: &Call) -> Reply<Answer> {
         self.parsed(call, Ok).await
@@ -124,7 +134,12 @@ impl OneCloud {
 
     /// Like [`OneCloud::parsed`], but the first refusal ends the call.
     pub(crate) async fn first_answer<T>(&self, call: &Call, parse: impl Fn(Answer) -> Result<T, Error>) -> Reply<T> {
-        let answer = self.client.send_boxed(&self.route, call, self.is_second).await?;
+        let mut call = Cow::Borrowed(call);
+        if self.needs_fresh && call.method == Method::GET {
+            call.to_mut().headers.push((UNLESS_STALE_HEADER, "true".into()));
+        }
+
+        let answer = self.client.send_boxed(&self.route, &call, self.is_second).await?;
         let count = |answer: &Answer| self.received.as_ref().map(|it| it.fetch_add(answer.body.len() as u64, Relaxed));
         Ok(answer.try_map(|answer| {
             count(&answer);
@@ -177,7 +192,7 @@ impl OneCloud {
             match timeout(SECOND_CLOUD_DELAY, asked.next()).await {
                 Ok(Some(Err(error))) => errors.push(error),
                 Ok(Some(answer)) => return answer,
-                Ok(None) => return Err(unconfirmed(errors, is_write)),
+                Ok(None) => return Err(self.unless_absence(unconfirmed(errors, is_write))),
                 Err(_) => {}
             }
         }
@@ -187,6 +202,17 @@ impl OneCloud {
             is_write && errors.first().is_some_and(ReplyError::was_lost) && last.final_code() != Some("id_reuse");
         let confirmed = last.confirmed(&errors);
         Err(if is_lost { confirmed.after_a_lost_attempt() } else { confirmed })
+    }
+
+    /// A lone cloud may lag before it notices that, so its word does not show that something is absent.
+    fn unless_absence(&self, error: ReplyError) -> ReplyError {
+        let may_ask_others = self.needs_fresh && !matches!(self.route, Route::Only(_));
+        match (&error.cloud, error.refusal()) {
+            (Some(cloud), Some(refusal)) if may_ask_others && refusal.status == 404 => {
+                Error::NoQuorum(format!("{cloud} does not know it, but no second cloud confirms that; see `tercet status`")).into()
+            }
+            _ => error,
+        }
     }
 
     /// The clouds to ask after this error, with the next one last.

@@ -5,6 +5,7 @@
 
 mod batching;
 mod confirm;
+mod durable;
 mod reserve;
 
 use crate::connection::agreed::Agreed;
@@ -18,6 +19,7 @@ use base64::Engine;
 pub(crate) use batching::Lanes;
 use bytes::Bytes;
 pub use confirm::Accepted;
+pub use durable::Until;
 use futures::future::BoxFuture;
 use reqwest::Method;
 pub use reserve::Reservation;

@@ -292,7 +292,7 @@ impl Queue {
 /// Whether a consumer could not read or settle this delivery.
 fn is_malformed(message: &Message) -> bool {
     // A JSON payload was checked when the answer was parsed.
-    let is_checked = message.payload.is_some() && is_json(&message.content_type);
+    let is_checked = message.payload.is_some() && message.payload_base64.is_none() && is_json(&message.content_type);
     message.receipt.is_empty() || (!is_checked && payload(message).is_err())
 }
 

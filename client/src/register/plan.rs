@@ -3,11 +3,12 @@
 //!
 //! Before it shows a plan, each of them passes every edit through [`Client::guard_edit`] and [`Client::edit_losses`].
 
+mod env;
 mod guards;
 mod losses;
 
 pub use guards::{Guarded, PRICING_STOPPED, PRICING_SWITCH, rolled_back};
-pub use losses::Losses;
+pub use losses::{LOSES, Losses};
 
 use crate::connection::agreed::Agreed;
 use crate::connection::client::{Client, Route};

@@ -50,9 +50,6 @@ pub struct Args {
     /// List all faults and exit
     #[arg(long)]
     list: bool,
-    /// Fail if the run proves nothing, which `real` also does without this flag
-    #[arg(long)]
-    check: bool,
     /// Also print progress, the proof of each fault, and the verdict of each invariant
     #[arg(short, long)]
     verbose: bool,
@@ -94,7 +91,7 @@ pub fn run(args: &Args) -> Result<()> {
             None => Outcome::Failed(format!("{} did not hold", counted(count, "invariant"))),
         },
     };
-    outcome.conclude(args.check, &args.output)
+    outcome.conclude(&args.output)
 }
 
 /// The folder that was asked for, unless something is in it already.

@@ -57,9 +57,6 @@ pub struct Args {
     /// For `jepsen sim`, which leaves no seed running when it is killed
     #[arg(long, hide = true)]
     end_with_parent: bool,
-    /// Fail if the run proves nothing: it had too few faults or too little work, or one of --faults had no effect
-    #[arg(long)]
-    check: bool,
     #[command(flatten)]
     output: Output,
 }
@@ -187,13 +184,9 @@ pub fn run(args: &Args) -> Result<()> {
     match outcome {
         // Standard output belongs to the trace, and its reader may have left.
         Outcome::Failed(why) if args.trace => not_shown(why),
-        Outcome::Quiet(why) if args.trace && args.check => not_shown(format!("the run proves nothing: {why}")),
-        Outcome::Quiet(why) if args.trace => {
-            eprintln!("the run proves nothing: {why}");
-            Ok(())
-        }
+        Outcome::Quiet(why) if args.trace => not_shown(format!("the run proves nothing: {why}")),
         Outcome::Passed(_) if args.trace => Ok(()),
-        outcome => outcome.conclude(args.check, &args.output),
+        outcome => outcome.conclude(&args.output),
     }
 }
 

@@ -34,7 +34,7 @@ const THIS_PROGRAM: &str = "/proc/self/exe";
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   jepsen sim --seeds 0..200 --sim-time 10m
-  jepsen sim --seeds 4 --sim-time 30s --faults kill-leader,isolate-cloud,disk-full --check --report
+  jepsen sim --seeds 4 --sim-time 30s --faults kill-leader,isolate-cloud,disk-full --report
   jepsen sim --seeds random:50 --sim-time 5m      # new seeds each time; they are printed
   jepsen sim --seeds random:100 --liar mutate     # two clouds go on, whatever the third sends
   jepsen replay --seed 17 --sim-time 10m --trace  # the trace of one seed")]
@@ -69,9 +69,6 @@ pub struct Args {
     /// Stop at the first seed that fails
     #[arg(long)]
     fail_fast: bool,
-    /// Fail if the run proves nothing: no seed had enough faults and work, or one of --faults had no effect
-    #[arg(long)]
-    check: bool,
     /// Also print progress, every failure, and the counts of each fault and invariant
     #[arg(short, long)]
     verbose: bool,
@@ -110,7 +107,7 @@ pub fn run(args: &Args) -> Result<()> {
     all.sort_by_key(|summary| summary.seed);
     if all.is_empty() {
         return Outcome::Failed("no seed was run; give more time with --within".into())
-            .conclude(args.check, &args.output);
+            .conclude(&args.output);
     }
 
     let totals = Totals::of(&all, batch.begun.elapsed(), args);
@@ -119,7 +116,7 @@ pub fn run(args: &Args) -> Result<()> {
     } else {
         totals.print();
     }
-    totals.outcome().conclude(args.check, &args.output)
+    totals.outcome().conclude(&args.output)
 }
 
 impl Batch<'_> {

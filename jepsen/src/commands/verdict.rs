@@ -18,15 +18,11 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// Prints the last line, and returns the command's result. With `check`, a quiet run fails.
-    pub fn conclude(self, check: bool, output: &Output) -> Result<()> {
+    /// Prints the last line, and returns the command's result.
+    pub fn conclude(self, output: &Output) -> Result<()> {
         let why = match self {
             Self::Failed(why) => why,
-            Self::Quiet(why) if check => format!("the run proves nothing: {why}"),
-            Self::Quiet(why) => {
-                say(output, &format!("PASS, but the run proves nothing: {why}; --check makes that a failure"));
-                return Ok(());
-            }
+            Self::Quiet(why) => format!("the run proves nothing: {why}"),
             Self::Passed(_) if output.json() => return Ok(()),
             Self::Passed(what) => {
                 println!("PASS: {what}");

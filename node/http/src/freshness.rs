@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use futures::StreamExt;
 use std::sync::Arc;
 use std::time::Duration;
-use tercet_api::health::{STALE_HEADER, Stale, UNLESS_CUT_OFF_HEADER};
+use tercet_api::health::{STALE_HEADER, Stale, UNLESS_CUT_OFF_HEADER, UNLESS_STALE_HEADER};
 use tercet_core::rejection::Code;
 use tercet_core::traffic::{Subject, ZoneDefinition};
 use tokio::sync::Mutex;
@@ -39,6 +39,7 @@ pub async fn mark_stale(State(context): State<Arc<Context>>, request: Request, n
             .with("stale", Stale::CutOff.as_str())
             .into_response();
     }
+    let refuses_stale = request.headers().contains_key(UNLESS_STALE_HEADER);
     let mut response = next.run(request).await;
     // "Not found" can be stale too.
     if !is_read || !(response.status().is_success() || response.status() == StatusCode::NOT_FOUND) {
@@ -46,6 +47,11 @@ pub async fn mark_stale(State(context): State<Arc<Context>>, request: Request, n
     }
     let stale = context.staleness().await;
     if let Some(stale) = stale {
+        if refuses_stale {
+            let advice = "to read this cloud's copy anyway, name it with --cloud";
+            let detail = format!("the answer may be stale: {}; {advice}", stale.reason());
+            return Problem::new(Code::NoLeader, detail).with("stale", stale.as_str()).into_response();
+        }
         response.headers_mut().insert(STALE_HEADER, HeaderValue::from_static(stale.as_str()));
     }
     if stale == Some(Stale::CutOff) || response.body().size_hint().exact().is_some() {

@@ -17,6 +17,7 @@ mod resources;
 mod rights;
 mod routes;
 mod serve;
+mod shortfall;
 mod signed;
 mod submits;
 mod tokens;

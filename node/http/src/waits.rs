@@ -37,7 +37,7 @@ pub enum WaitFor {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct WaitSearch {
-    /// Answer only once the event has this level, is QUARANTINED, or the time is over; in degraded mode once it is FINAL.
+    /// Succeed only once the event has this level. The wait ends early if it is QUARANTINED, or FINAL in degraded mode.
     #[param(inline)]
     pub wait: Option<WaitFor>,
     /// How long to wait at most, in milliseconds: 10000 if absent, at most 60000.

@@ -104,12 +104,10 @@ impl Guarantee {
 impl QueueSpec {
     /// The longest time that a message of a `global-quorum` queue may be given to become FINAL as an event.
     pub const MAX_TIMEOUT_MS: u64 = 20_000;
-    /// The default TTL in a queue whose messages each target cloud must deliver, so that none waits for a cloud
-    /// forever.
-    const FAN_OUT_TTL_MS: u64 = DAY_MS;
 
-    pub(super) fn default_ttl_ms(&self) -> Option<u64> {
-        self.ttl_ms.or(self.fans_out().then_some(Self::FAN_OUT_TTL_MS))
+    /// The default TTL before rules 13.
+    pub(super) fn former_ttl_ms(&self) -> Option<u64> {
+        self.fans_out().then_some(DAY_MS)
     }
 
     /// Whether each target cloud delivers every message, instead of the home alone.

@@ -52,8 +52,7 @@ impl Stage {
     pub const HELD: [Self; 7] =
         [Self::Voting, Self::Waiting, Self::Delayed, Self::Ready, Self::InFlight, Self::Dead, Self::Elsewhere];
 
-    /// Whether a message in this stage no longer blocks the messages that must be delivered after it: those that name
-    /// it in `after`, and the rest of its FIFO group.
+    /// Whether a message in this stage no longer blocks the rest of its FIFO group.
     pub fn is_done(self) -> bool {
         self >= Self::Dead
     }

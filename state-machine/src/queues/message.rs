@@ -1,7 +1,7 @@
 //! Parsing and validation of messages. A message is a CloudEvent whose source is its queue. Its delivery options (`after`, group, delay
 //! and TTL) are attributes, so signatures and certificates cover them.
 
-use super::MAX_TIME_MS;
+use super::{Guarantee, MAX_TIME_MS};
 use crate::base::canonical::Json;
 use crate::base::cloudevents;
 use crate::base::content::{Content, MAX_ATTRIBUTE_BYTES};
@@ -85,6 +85,30 @@ impl QueueName {
     /// The CloudEvents source of this queue's messages.
     pub fn source(&self) -> String {
         [SOURCES, self.queue.as_str()].concat()
+    }
+
+    /// Like [`Self::read`], but JSON that comes as base64 keeps its bytes, because a signature may cover them. A `global-quorum`
+    /// message is an event, and so stays canonical.
+    pub fn read_for(
+        &self,
+        guarantee: Guarantee,
+        json: Json<'_>,
+        unnamed: impl FnOnce() -> String,
+    ) -> Result<Content, String> {
+        let members = if let Json::Object(members) = &json { &members[..] } else { &[] };
+        let encoded = members.iter().find_map(|(name, value)| match (name.as_ref(), value) {
+            ("payloadBase64" | "data_base64", Json::String(text)) => Some(text.clone()),
+            _ => None,
+        });
+
+        let message = self.read(json, unnamed)?;
+        match encoded.filter(|_| guarantee != Guarantee::GlobalQuorum && cloudevents::is_json(&message.content_type)) {
+            Some(text) => {
+                let bytes = cloudevents::decode_base64("payloadBase64", Json::String(text));
+                with_payload(message, bytes.map_err(|error| error.to_string())?)
+            }
+            None => Ok(message),
+        }
     }
 
     /// Parses a message from JSON, which is a structured CloudEvent or a plain object with a payload and delivery
@@ -172,6 +196,14 @@ impl QueueName {
         }
         Ok(terms)
     }
+}
+
+/// Replaces a canonical payload with the bytes from which it was made.
+#[doc(hidden)]
+pub fn with_payload(message: Content, payload: Vec<u8>) -> Result<Content, String> {
+    let message = Content { payload, ..message };
+    message.check().map_err(|error| error.to_string())?;
+    Ok(message)
 }
 
 fn joined(ids: &[Json<'_>]) -> Result<String, String> {

@@ -10,6 +10,7 @@
 #[doc(hidden)]
 pub mod admission;
 mod catch_up;
+mod causes;
 mod clock;
 #[doc(hidden)]
 pub mod copies;

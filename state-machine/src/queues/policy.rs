@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 pub const QUEUE_POLICY: &str = "queue-policy";
 
 /// How the queue of the same name handles failures.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct QueuePolicySpec {
@@ -29,12 +29,6 @@ pub struct QueuePolicySpec {
     pub dead_letter_queue: Option<QueueId>,
     /// Whether a home that reaches no other cloud still serves requests.
     pub serve_alone: bool,
-}
-
-impl Default for QueuePolicySpec {
-    fn default() -> Self {
-        Self { dead_letter_queue: None, serve_alone: true }
-    }
 }
 
 impl Declared for QueuePolicySpec {
@@ -81,7 +75,7 @@ impl QueuePolicySpec {
 #[doc(hidden)]
 impl Queues {
     pub fn may_serve_alone(&self, name: &QueueName) -> bool {
-        self.policies.get(name).is_none_or(|policy| policy.serve_alone)
+        self.policies.get(name).is_some_and(|policy| policy.serve_alone)
     }
 
     /// The queues of the home `me` that have a dead-letter queue, each with that queue.

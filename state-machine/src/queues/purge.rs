@@ -36,10 +36,13 @@ impl Queues {
 
 impl Work<'_, '_> {
     /// Purges one batch of dead letters. In a queue with targets, that concerns only this cloud.
-    pub(super) fn purge_dead(&mut self, options: &Options) -> Done {
+    pub(super) fn purge_dead(&mut self, options: &Options) -> Result<Done, Fatal> {
         let (batch, done) = self.purged(&[self.line.at(Stage::Dead)], options);
-        batch.iter().for_each(|seq| self.finish(*seq, Stage::Purged));
-        done
+        for seq in batch {
+            self.fail_effects_at_target(seq)?;
+            self.finish(seq, Stage::Purged);
+        }
+        Ok(done)
     }
 
     /// The next batch of a purge, and its result. Until the last batch, `left` includes the messages that will be spared.
@@ -53,7 +56,7 @@ impl Work<'_, '_> {
     }
 
     /// Purges one batch of the messages that any cloud may still deliver. Messages that wait for others go first, because
-    /// purging those others would make them deliverable.
+    /// purging those others would make them dead letters.
     pub(super) fn purge(&mut self, options: &Options) -> Result<Done, Fatal> {
         let stages = [Stage::Waiting, Stage::Delayed, Stage::Ready, Stage::InFlight, Stage::Elsewhere];
         let mut sets = Vec::from(stages.map(|stage| self.line.at(stage)));

@@ -66,7 +66,7 @@ impl Work<'_, '_> {
                 Ok(Done::Settled(each.collect::<Result<_, _>>()?))
             }
             Request::Redrive { keys } => Ok(self.redrive(keys.as_deref())),
-            Request::Purge { dead: true } => Ok(self.purge_dead(options)),
+            Request::Purge { dead: true } => Ok(self.purge_dead(options)?),
             Request::Purge { dead: false } => Ok(self.purge(options)?),
         }
     }
@@ -98,7 +98,7 @@ impl Work<'_, '_> {
             }
             None => {}
         }
-        let life_ms = terms.ttl_ms.or(spec.default_ttl_ms());
+        let life_ms = terms.ttl_ms.or(spec.ttl_ms).or(spec.former_ttl_ms().filter(|_| !self.has_rules_13));
         if let Some(life_ms) = life_ms.filter(|life_ms| *life_ms <= terms.delay_ms) {
             let why = format!("the message would expire after {life_ms} ms, before its delay ends; use a longer ttl");
             return Err(Rejection::InvalidContent(why).into());
@@ -121,6 +121,7 @@ impl Work<'_, '_> {
         } else {
             self.news.push(key);
             self.place(held);
+            self.end_wait_if_hopeless(key)?;
         }
         Ok(true)
     }

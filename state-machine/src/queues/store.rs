@@ -21,7 +21,7 @@ use crate::base::ids::{CloudId, Tag};
 use crate::base::learnt::learnt;
 use crate::base::records::{Fatal, Records, RecordsMut};
 use crate::base::rejection::{Answer, Code, Rejection, refuse, reply};
-use crate::base::rules::{EXACT_QUEUES_SINCE, PEERS_SINCE};
+use crate::base::rules::{EXACT_QUEUES_SINCE, PEERS_SINCE, SAFE_QUEUES_SINCE};
 use crate::base::time::{Millis, WallMillis};
 use crate::domains::view::Facts;
 use crate::finality::ledger::{self, Tx};
@@ -55,8 +55,8 @@ pub struct Queues {
     undeclared: BTreeSet<QueueName>,
     /// The number of messages held in all queues.
     held: usize,
-    /// Whether the command that is being applied comes under rules 12.
-    has_rules_12: bool,
+    /// The rules under which the command that is being applied comes.
+    rules: u32,
 }
 
 pub(super) fn has_rules_12(records: &dyn Records) -> Result<bool, Fatal> {
@@ -153,7 +153,7 @@ impl Queues {
             clock.note_new_leader(tx.ledger.now());
             CLOCK.put(tx.records, &[], clock);
         }
-        self.has_rules_12 = has_rules_12(tx.records)?;
+        self.rules = learnt(tx.records)?;
         self.journal.session = command.session;
         JOURNAL.put(tx.records, &[], &self.journal);
         let mut answers = Vec::new();
@@ -176,7 +176,7 @@ impl Queues {
                 let names = Vec::from_iter(self.unmerged(tx.ledger.me()).filter(is_meant).cloned());
                 let fence = self.fence.get_or_insert_default();
                 fence.merged = fence.merged.max(Some(*token));
-                if self.has_rules_12 {
+                if self.rules >= EXACT_QUEUES_SINCE {
                     fence.renewals = tx.ledger.cloud().renewals_floor();
                 }
                 FENCE.put_extended(tx.records, &[], fence, Some(fence.renewals).filter(|renewals| *renewals > 0));
@@ -195,7 +195,7 @@ impl Queues {
             Step::Tick => {
                 let now = self.time(tx.ledger.now());
                 let is_due = |(name, line): &(&QueueName, &QueueIndex)| {
-                    let expires_all = self.expires_all(name, tx.ledger.me(), self.has_rules_12);
+                    let expires_all = self.expires_all(name, tx.ledger.me(), self.rules >= EXACT_QUEUES_SINCE);
                     line.next_timer(expires_all).is_some_and(|(due, _)| due <= now)
                 };
                 let due = self.lines.iter().filter(is_due).map(|(name, _)| name.clone());
@@ -299,7 +299,7 @@ impl Queues {
             }
         }
         if !voted.is_empty() {
-            self.has_rules_12 = has_rules_12(tx.records)?;
+            self.rules = learnt(tx.records)?;
         }
         voted.iter().try_for_each(|(name, voted)| self.work((tx, facts), name, None, |work| work.conclude(voted)))
     }
@@ -372,7 +372,7 @@ impl Queues {
         let (now, is_upgraded) = (self.time(tx.ledger.now()), self.is_upgraded());
         let stamp = self.position(tx.ledger, name).map(|at| Stamp { position: self.journal.end.page + 1, ..at });
         let has_merged = stamp.is_some_and(|stamp| self.has_merged(stamp.token));
-        let expires_all = self.expires_all(name, tx.ledger.me(), self.has_rules_12);
+        let expires_all = self.expires_all(name, tx.ledger.me(), self.rules >= EXACT_QUEUES_SINCE);
         let (line, declared) = (self.lines.entry(name.clone()).or_default(), self.declared.get(name));
         let me = tx.ledger.genesis().position(tx.ledger.me()).expect("a cloud is in its genesis");
         let (forgets_ids, recent) = (self.forgetting.contains(name), &mut self.recent);
@@ -396,7 +396,8 @@ impl Queues {
             stamp,
             has_merged,
             fence: self.fence,
-            has_rules_12: self.has_rules_12,
+            has_rules_12: self.rules >= EXACT_QUEUES_SINCE,
+            has_rules_13: self.rules >= SAFE_QUEUES_SINCE,
             expires_all,
             gap_at: self.clock.map(|clock| clock.gap_at),
             dropped: BTreeMap::new(),

@@ -52,6 +52,7 @@ pub(super) struct Work<'a, 't> {
     pub has_merged: bool,
     pub fence: Option<Fence>,
     pub has_rules_12: bool,
+    pub has_rules_13: bool,
     /// Whether this cloud also expires the messages without targets.
     pub expires_all: bool,
     /// The time at which downtime that is not yet measured would have begun (`clock.rs`).
@@ -81,8 +82,7 @@ impl Work<'_, '_> {
     pub fn draft(&self, key: Key, content: Hash, message: &Content, terms: &Terms<'_>) -> Result<Box<Held>, Fatal> {
         let mut after = Vec::new();
         for cause in terms.after.iter().map(|id| Key::of(id)) {
-            let is_done = self.known(cause)?.map_or(mutant!(QueueUnknownCausesAreDone), |(stage, _)| stage.is_done());
-            after.extend((!is_done).then_some(cause));
+            after.extend((!self.is_cause_done(cause)?).then_some(cause));
         }
         Ok(Box::new(Held {
             key,
@@ -150,7 +150,7 @@ impl Work<'_, '_> {
         held.enter(stage, self.now, until);
         let key = held.key;
         self.keep(held);
-        if stage.is_done() {
+        if self.releases_effects(stage) {
             self.unblock_dependents(key);
         }
     }
@@ -175,23 +175,10 @@ impl Work<'_, '_> {
         }
         *self.line.counters.totals.of(ended.stage) += 1;
         self.news.push(key);
-        self.unblock_dependents(key);
-    }
-
-    /// Releases the messages that wait for `cause`. A released message may be done at once and release others, in a chain as
-    /// long as the queue. So a nested call only adds to the work list, which the outermost call processes depth first.
-    fn unblock_dependents(&mut self, cause: Key) {
-        let effects = self.line.effects_of(cause).into_iter().rev().map(|seq| (cause, seq));
-        if let Some(list) = self.unblocking.as_mut().filter(|_| !mutant!(CopiesRecurse)) {
-            return list.extend(effects);
+        match self.releases_effects(ended.stage) {
+            true => self.unblock_dependents(key),
+            false => self.line.effects_of(key).into_iter().for_each(|seq| self.end_wait(seq)),
         }
-        let outer = self.unblocking.replace(effects.collect());
-        while let Some((cause, seq)) = self.unblocking.as_mut().and_then(Vec::pop) {
-            let mut held = self.line.remove(seq);
-            held.after.retain(|key| *key != cause);
-            if held.stage == Stage::Waiting && held.after.is_empty() { self.place(held) } else { self.keep(held) }
-        }
-        self.unblocking = outer;
     }
 
     /// Requeues a message whose delivery was not acknowledged, or makes it a dead letter after `max_deliveries`.
@@ -269,19 +256,5 @@ impl Work<'_, '_> {
         self.tell(held, Stage::Expired)?;
         self.end(held, Stage::Expired);
         Ok(())
-    }
-
-    /// Whether a message that waits for others (its `after`) should become a dead letter: one of them is missing, or is
-    /// a later message that is itself blocked, as happens in every cycle. A message that only waits behind others is
-    /// not stuck, so that a period without consumers does not break the queue's order.
-    fn is_stuck(&self, held: &Held) -> bool {
-        let moves = |cause: &Held| {
-            let is_held_up =
-                matches!(cause.stage, Stage::Waiting | Stage::Ready) && !self.line.next.contains(&cause.seq);
-            cause.seq < held.seq || !is_held_up
-        };
-        self.declared.is_some_and(|it| it.delivers_at(self.tx.ledger.me()))
-            && (self.has_merged || !held.follows_stamps())
-            && !held.after.iter().all(|cause| self.line.find(*cause).is_some_and(moves))
     }
 }

@@ -53,7 +53,7 @@ pub fn refuse(error: VerifyError) -> Failure {
     }
 }
 
-/// Fetches a proof and verifies it. A context without a usable trust bundle gets one cloud's answer, with a warning.
+/// Fetches a proof and verifies it.
 pub async fn fetch_proof(
     globals: &Globals,
     context: &Context,
@@ -61,20 +61,7 @@ pub async fn fetch_proof(
     route: &Route,
     proof: Proof<'_>,
 ) -> Result<Vec<u8>, Failure> {
-    let trust = match context.trust_bundle() {
-        Ok(trust) => trust,
-        Err(why) => {
-            let bytes = client.one_cloud(route).unverified_proof(proof).await?;
-            let cloud = bytes.cloud();
-            globals.warn(format!(
-                "nothing is verified, so check the result with `tercet verify`: {why} (answered by {cloud})"
-            ));
-            return Ok(bytes
-                .believe("a proof counts only once it verifies, and a warning says that this one is not")
-                .to_vec());
-        }
-    };
-    let checked = client.proof(route, &trust, proof).await?;
+    let checked = client.proof(route, &context.trust_bundle()?, proof).await?;
     if checked.newer_trust.is_some() {
         globals.warn("verifying this needs newer keys than your trust.json has; run `tercet rotate trust`".into());
     }

@@ -127,9 +127,12 @@ impl Globals {
         Ok((context, client))
     }
 
-    /// The cloud that a command which only reads asks: the one that `--cloud` names, or else any.
+    /// The cloud that a command which only reads asks: the one that `--cloud` names, or else any that is up to date.
     pub fn one_cloud(&self, client: &Client) -> OneCloud {
-        client.one_cloud(&self.reading())
+        match &self.cloud {
+            Some(cloud) => client.only(cloud),
+            None => client.one_cloud(&Route::Any).fresh(),
+        }
     }
 
     /// Prints one cloud's answer, as JSON or as `text` renders it, and names that cloud unless the user chose it.

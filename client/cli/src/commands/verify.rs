@@ -43,17 +43,17 @@ const HEAD_BYTES: u64 = 64;
   tercet verify order-17.cert --trust trust.json --expect certificate --payload-file order.json
   tercet verify pay-1.decisions --trust trust.json --confirmer aws=KEY --confirmer gcp=KEY --expect confirmed
   tercet verify pay-2027-01.period --trust trust.json --expect period
-  tercet verify evidence.bin --trust trust.json
+  tercet verify evidence.bin --trust trust.json --expect evidence
   tercet verify \"$TERCET_GRANT\"
   tercet verify aws.backup --passphrase-file backup.passphrase
   tercet verify report.bin vcek.der chain.pem
 
 The file is recognised by its content: a certificate, confirmers' decisions, evidence, an audit bundle, a tenant's period, a change's position, a role's grant, a backup or a device's attestation.
 A backup must be of the trust bundle's federation, if there is a trust bundle. An attestation needs none.
-A proof of a lie or of an omission verifies too, so a script should pass --expect.
 For more checks of an audit bundle, see `tercet audit verify`.
 
-Exit codes: 0 verified; 3 refused, damaged or not of the expected kind, with the reason; 2 a file cannot be read or the trust bundle is invalid.")]
+Exit codes: 0 verified; 3 refused, damaged or not of the expected kind, with the reason, and for the proof of a rejection, a lie or an omission \
+unless --expect names it; 2 a file cannot be read or the trust bundle is invalid.")]
 pub struct Verify {
     /// The file, or all files of an attestation; - reads stdin. A certificate or evidence may be inside the plain text of an e-mail
     #[arg(value_name = "FILE", required = true)]
@@ -142,6 +142,20 @@ impl Verify {
         let (expected, found) = (expected.get_name(), found.get_name());
         Err(Failure::new(REFUSED, format!("REFUSED: the file's kind is not {expected}, but {found} ({meaning})")))
     }
+
+    /// A script takes success for good news, so a genuine proof of bad news fails unless `--expect` asks for it.
+    fn conclude(&self, found: Kind) -> Result<(), Failure> {
+        let (news, name) = match found {
+            Kind::Rejected => ("the event was rejected", "rejected"),
+            Kind::Evidence => ("a cloud lied", "evidence"),
+            Kind::Omission => ("the event was left out of the audit log", "omission"),
+            _ => return Ok(()),
+        };
+        if self.expect == Some(found) {
+            return Ok(());
+        }
+        Err(Failure::new(REFUSED, format!("the file is genuine, and proves that {news}; to accept that, pass --expect {name}")))
+    }
 }
 
 pub fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
@@ -187,14 +201,16 @@ pub fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
         () if is_for_attestation => attestation(globals, command, &bytes),
         () if Bundle::is_one(&bytes) => {
             let admit = |it: &Proven| command.admit_event(Kind::of_bundle(it), audit::verify::content_of(it));
-            audit::verify::check(globals, &bytes, &trust?, &Default::default(), admit)
+            let proven = audit::verify::check(globals, &bytes, &trust?, &Default::default(), admit)?;
+            command.conclude(Kind::of_bundle(&proven))
         }
         () if Export::is_one(&bytes) => {
             let trust = trust?;
             let verified = decided::verify(&bytes, &trust, &command.confirmers)?;
             let kind = if verified.certificate.is_some() { Kind::Confirmed } else { Kind::Rejected };
             command.admit_event(kind, Some(&verified.content))?;
-            decided::show(globals, &verified, &trust)
+            decided::show(globals, &verified, &trust)?;
+            command.conclude(kind)
         }
         () if position::is_proof(&bytes) => check_position(globals, command, &bytes, &trust?),
         () if is_proof(&bytes) => proof(globals, command, &bytes, &trust?),
@@ -249,7 +265,8 @@ fn proof(globals: &Globals, command: &Verify, bytes: &[u8], trust: &TrustBundle)
         }
         Checked::Evidence(evidence) => {
             command.admit(Kind::Evidence)?;
-            show_evidence(globals, &evidence, is_against_predecessor(bytes, trust), trust)
+            show_evidence(globals, &evidence, is_against_predecessor(bytes, trust), trust)?;
+            command.conclude(Kind::Evidence)
         }
     }
 }
@@ -372,7 +389,7 @@ fn show_evidence(
         false => format!("cloud {cloud} lied, {what}"),
     };
     output::print(&output::fields(&[
-        ("VERIFIED", format!("evidence of a LIE: {verdict}")),
+        ("BYZANTINE", format!("evidence of a LIE: {verdict}")),
         ("lie", evidence.kind.to_owned()),
         ("evidence id", evidence.id.to_string()),
         ("trust bundle", format!("version {}, federation {fed_id}", trust.version)),

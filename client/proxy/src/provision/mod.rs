@@ -110,7 +110,7 @@ async fn provision(
             }
             continue;
         }
-        match cluster.change(steps, &why, Mode { is_plan: plan, ..Mode::default() }).await {
+        match cluster.change(steps, &why, Mode { is_plan: plan, accepts_loss: plan }).await {
             Err(failure) if failure.is(Code::ChangeConflict) && attempt < ATTEMPTS => attempt += 1,
             applied => {
                 answer.extend(json!(applied?).as_object().cloned().unwrap_or_default());

@@ -19,4 +19,8 @@ def encode_as_data(payload: object) -> dict[str, object]:
 
 
 def decode(answer: dict[str, Any]) -> Any:
-    return base64.b64decode(answer["payloadBase64"]) if "payloadBase64" in answer else answer.get("payload")
+    return answer["payload"] if "payload" in answer else exact_bytes(answer)
+
+
+def exact_bytes(answer: dict[str, Any]) -> bytes | None:
+    return base64.b64decode(answer["payloadBase64"]) if "payloadBase64" in answer else None

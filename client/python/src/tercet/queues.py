@@ -15,13 +15,17 @@ logger = logging.getLogger(__name__)
 
 @dataclass(frozen=True)
 class Message:
-    """With `alone`, the queue's home reached no other cloud, so its successor may deliver the message too."""
+    """With `alone`, the queue's home reached no other cloud, so its successor may deliver the message too.
+
+    `raw` has the bytes of a binary payload, or of JSON that was published in another than the canonical form.
+    """
 
     id: str
     payload: Any
     deliveries: int
     receipt: str
     alone: bool = False
+    raw: bytes | None = None
 
 
 @dataclass(frozen=True)
@@ -59,7 +63,10 @@ class Queue:
         for id, problem in answer.get("withheld", {}).items():
             logger.warning("message %r failed verification and was withheld: %s", id, problem["detail"])
         messages, alone = answer["messages"], answer.get("alone", False)
-        return [Message(it["id"], payloads.decode(it), it["deliveries"], it["receipt"], alone) for it in messages]
+        return [
+            Message(it["id"], payloads.decode(it), it["deliveries"], it["receipt"], alone, payloads.exact_bytes(it))
+            for it in messages
+        ]
 
     def acknowledge(self, message: Message) -> None:
         self._settle("acknowledge", message)

@@ -101,9 +101,14 @@ class Transport:
             raise Error("proxy_unreachable", detail, retryable=True, outcome_unknown=connected) from error
         finally:
             connection.close()
-        if response.status >= 300:
-            raise self._error(response.status, answer)
-        return answer
+        if response.status < 300:
+            return answer
+
+        # The caller of a batch returns each item's result, which this error has too.
+        refusal = self._error(response.status, answer)
+        if refusal.code == "partly_refused":
+            return answer
+        raise refusal
 
     def _connect(self, connection: http.client.HTTPConnection, deadline: float) -> None:
         """Waits for a proxy that is restarting."""

@@ -126,7 +126,8 @@ impl AccessFile {
     pub fn write(&self, is_new: bool) -> Result<(), Error> {
         let text = HEADER.to_owned() + &toml::to_string(self).expect("it has only strings, lists and tables");
         let write = if is_new { files::create } else { files::replace };
-        write(&self.path, text.as_bytes(), Readers::Owner)
+        tercet_keys::git::exclude(&self.path)
+            .and_then(|()| write(&self.path, text.as_bytes(), Readers::Owner))
             .map_err(|error| Error::Invalid(format!("cannot write {}: {error}", self.path.display())))
     }
 

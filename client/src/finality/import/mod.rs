@@ -16,7 +16,7 @@ pub use seen::SeenIds;
 use crate::connection::client::{Client, Patience, Route};
 use crate::connection::error::{Error, Problem};
 use crate::connection::one_cloud::{Reply, ReplyError};
-use crate::finality::events::{Accepted, MAX_BATCH_BYTES, MAX_BATCH_EVENTS, MAX_LEVELS, Wait};
+use crate::finality::events::{Accepted, MAX_BATCH_BYTES, MAX_BATCH_EVENTS, MAX_LEVELS, Until, Wait};
 use crate::finality::sign::Signer;
 use crate::lock;
 use chunks::Chunks;
@@ -70,8 +70,8 @@ const COLLECT: Duration = Duration::from_secs(5);
 pub struct Options {
     /// The number of events per request. It is clamped to the range that the server accepts.
     pub batch: usize,
-    /// The level that each event must reach. With `None`, the import ends once all events are accepted.
-    pub wait: Option<Wait>,
+    /// How far each event must get.
+    pub until: Until,
     /// The timeout of the whole import; `None` waits through any outage.
     pub timeout: Option<Duration>,
     /// The cloud that is asked first for every batch. Without it, batches are spread over the clouds.
@@ -239,7 +239,7 @@ async fn import_chunks(
         reuse,
         seen: SeenIds::default(),
         answered_by: BTreeSet::new(),
-        tracker: Tracker::new(options.wait),
+        tracker: Tracker::new(options.until),
         tasks: JoinSet::new(),
         turn: 0,
         polling: 0,
@@ -403,7 +403,10 @@ impl Run {
 
             let mut asked = self.tracker.take_open(MAX_LEVELS);
             let (client, tenant) = (self.client.clone(), self.signer.tenant().clone());
-            let wait = self.options.wait.map(|wait| (wait, POLL_WAIT));
+            let wait = match self.options.until {
+                Until::Level(wait) => Some((wait, POLL_WAIT)),
+                Until::Accepted | Until::Stored => None,
+            };
             self.polling += 1;
             self.tasks.spawn(async move {
                 let begun = Instant::now();
@@ -680,7 +683,7 @@ mod tests {
         // The second line cannot be read, since a folder has none; the first is under way for ever.
         let line = "{\"specversion\":\"1.0\",\"id\":\"a\",\"source\":\"/s\",\"type\":\"t\"}\n";
         let input = Box::new(line.as_bytes().chain(std::fs::File::open("/").unwrap()));
-        let options = Options { batch: 1, wait: None, timeout: None, prefer: None };
+        let options = Options { batch: 1, until: Until::Accepted, timeout: None, prefer: None };
         let ended = import(client, signer, input, options, Arc::default(), Box::new(|_| {}));
         let ended = tokio::time::timeout(Duration::from_secs(600), ended).await.expect("it ends");
         assert!(ended.stopped.is_some());

@@ -2,7 +2,7 @@
 
 use super::{BATCH_BYTES, Prepared, Progress};
 use crate::connection::error::Problem;
-use crate::finality::events::{BatchItem, Wait, is_final};
+use crate::finality::events::{BatchItem, Until, is_final};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -57,7 +57,7 @@ struct Later {
 
 #[derive(Default)]
 pub struct Tracker {
-    wait: Option<Wait>,
+    until: Until,
     /// The accepted events below the wanted level, oldest first. Those in `open` are not FINAL and keep their JSON for
     /// resending; those in `open_final` do not.
     open: VecDeque<Tracked>,
@@ -164,8 +164,8 @@ pub fn count(counted: Counted, level: Level, progress: &Progress) -> Counted {
 }
 
 impl Tracker {
-    pub fn new(wait: Option<Wait>) -> Self {
-        Self { wait, ..Self::default() }
+    pub fn new(until: Until) -> Self {
+        Self { until, ..Self::default() }
     }
 
     pub fn is_done(&self) -> bool {
@@ -319,8 +319,12 @@ impl Tracker {
         if quarantined {
             self.quarantined.push(event.line);
         }
-        let met = quarantined || self.wait.is_none_or(|wait| wait.is_met_by(level));
-        match (met, event.counted) {
+        let met = match self.until {
+            Until::Accepted => true,
+            Until::Stored => event.reported.len() >= 2,
+            Until::Level(wait) => wait.is_met_by(level),
+        };
+        match (met || quarantined, event.counted) {
             (_, Counted::Sealed) => {}
             (true, _) => self.rest.push(Rest { line: (!quarantined).then_some(event.line), ..event.rest() }),
             (false, _) => self.reopen(event),
@@ -343,6 +347,7 @@ impl Tracker {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::finality::events::Wait;
     use serde_json::value::RawValue;
 
     fn event(id: &str) -> Tracked {
@@ -363,7 +368,7 @@ mod tests {
 
     #[tokio::test]
     async fn one_cloud_cannot_report_an_event_as_done() {
-        let (mut tracker, progress) = (Tracker::new(Some(Wait::Final)), Progress::default());
+        let (mut tracker, progress) = (Tracker::new(Until::Level(Wait::Final)), Progress::default());
         tracker.accepted(event("a"), gcp(), &progress);
         report(&mut tracker, &["aws", "aws"], Level::Sealed, &progress);
         assert_eq!((tracker.unsettled(), progress.summary().finals), (1, 0));
@@ -372,11 +377,21 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn an_event_is_stored_once_two_clouds_know_it() {
+        let (mut tracker, progress) = (Tracker::new(Until::Stored), Progress::default());
+        tracker.accepted(event("a"), gcp(), &progress);
+        report(&mut tracker, &["gcp", "gcp"], Level::Pending, &progress);
+        assert!(!tracker.is_done());
+        report(&mut tracker, &["aws"], Level::Pending, &progress);
+        assert!(tracker.is_done());
+    }
+
+    #[tokio::test]
     async fn any_number_of_events_is_confirmed_after_an_outage_even_if_one_cloud_stays_silent() {
         const PER_POLL: usize = 4;
         let clouds = ["aws", "azure", "gcp"].map(|name| CloudId::new(name).unwrap());
         for (count, silent) in (1..=100).flat_map(|count| [None, Some(0), Some(1), Some(2)].map(|at| (count, at))) {
-            let (mut tracker, progress) = (Tracker::new(Some(Wait::Final)), Progress::default());
+            let (mut tracker, progress) = (Tracker::new(Until::Level(Wait::Final)), Progress::default());
             (0..count).for_each(|_| tracker.accepted(event("a"), gcp(), &progress));
             for level in [Level::Pending, Level::Final] {
                 for _ in 0..3 * count {
@@ -392,7 +407,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_accepted_event_is_given_up_once_two_clouds_report_its_id_as_erased() {
-        let (mut tracker, progress) = (Tracker::new(Some(Wait::Final)), Progress::default());
+        let (mut tracker, progress) = (Tracker::new(Until::Level(Wait::Final)), Progress::default());
         tracker.accepted(event("a"), gcp(), &progress);
         for (cloud, erased) in [("aws", 0), ("aws", 0), ("azure", 1)] {
             let (mut asked, cloud) = (tracker.take_open(10), CloudId::new(cloud).unwrap());
@@ -404,7 +419,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_event_whose_resend_meets_another_content_stays_open_until_it_is_decided() {
-        let (mut tracker, progress) = (Tracker::new(Some(Wait::Final)), Progress::default());
+        let (mut tracker, progress) = (Tracker::new(Until::Level(Wait::Final)), Progress::default());
         tracker.accepted_elsewhere(event("a"), &serde_json::from_str(r#"{"code":"id_reuse"}"#).unwrap());
         report(&mut tracker, &["gcp", "aws"], Level::Pending, &progress);
         assert!(!tracker.is_done());
@@ -414,7 +429,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_event_is_open_until_it_is_where_it_shall_be() {
-        let (mut tracker, progress) = (Tracker::new(Some(Wait::Sealed)), Progress::default());
+        let (mut tracker, progress) = (Tracker::new(Until::Level(Wait::Sealed)), Progress::default());
         tracker.accepted(event("a"), gcp(), &progress);
         assert_eq!(tracker.unsettled(), 1);
         report(&mut tracker, &["gcp", "aws"], Level::Final, &progress);
@@ -434,7 +449,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_event_goes_to_another_cloud_when_its_own_passes_nothing_on() {
-        let (mut tracker, progress) = (Tracker::new(Some(Wait::Final)), Progress::default());
+        let (mut tracker, progress) = (Tracker::new(Until::Level(Wait::Final)), Progress::default());
         tracker.accepted(event("a"), gcp(), &progress);
         deny(&mut tracker, "aws", &progress);
         tokio::time::advance(LOST_AFTER).await;
@@ -450,7 +465,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_event_waits_longer_while_its_cloud_passes_others_on() {
         for (waited, is_due) in [(LOST_AFTER, false), (LAGGING_LOST_AFTER, true)] {
-            let (mut tracker, progress) = (Tracker::new(Some(Wait::Final)), Progress::default());
+            let (mut tracker, progress) = (Tracker::new(Until::Level(Wait::Final)), Progress::default());
             ["a", "b"].into_iter().for_each(|id| tracker.accepted(event(id), gcp(), &progress));
             tokio::time::advance(waited).await;
             let asked = tracker.take_open(10);
@@ -461,7 +476,7 @@ mod tests {
 
     #[tokio::test]
     async fn large_events_are_sent_again_in_several_requests() {
-        let (mut tracker, progress) = (Tracker::new(Some(Wait::Final)), Progress::default());
+        let (mut tracker, progress) = (Tracker::new(Until::Level(Wait::Final)), Progress::default());
         let large = |id| {
             let mut event = event(id);
             let json = RawValue::from_string(format!("\"{}\"", "x".repeat(BATCH_BYTES / 2))).unwrap();
@@ -481,7 +496,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_cloud_that_does_not_answer_changes_nothing() {
-        let (mut tracker, progress) = (Tracker::new(Some(Wait::Final)), Progress::default());
+        let (mut tracker, progress) = (Tracker::new(Until::Level(Wait::Final)), Progress::default());
         tracker.accepted(event("a"), gcp(), &progress);
         let asked = tracker.take_open(10);
         tracker.learn(asked, &[], &progress);
@@ -490,7 +505,7 @@ mod tests {
 
     #[tokio::test]
     async fn without_a_wait_levels_are_looked_at_in_the_end() {
-        let (mut tracker, progress) = (Tracker::new(None), Progress::default());
+        let (mut tracker, progress) = (Tracker::new(Until::Accepted), Progress::default());
         tracker.accepted(event("a"), gcp(), &progress);
         assert!(tracker.is_done());
         let rest = tracker.drain();
@@ -501,7 +516,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn what_was_refused_for_now_is_sent_again_after_the_pause() {
-        let mut tracker = Tracker::new(None);
+        let mut tracker = Tracker::new(Until::Accepted);
         tracker.later(vec![event("a"), event("b"), event("c")], true, Duration::from_secs(1));
         assert!(tracker.due(2).is_none());
         tokio::time::advance(Duration::from_secs(1)).await;

@@ -1,19 +1,25 @@
 //! Finds the data and the money that an edit loses. The kind's descriptor knows the losses that follow from the specs alone. Those
 //! of messages and charges depend on the cluster's state, and count unless a quorum of clouds rules them out.
 
-use super::Edit;
+use super::{Action, Edit};
 use crate::connection::client::{Client, Patience, Route};
+use crate::connection::error::Problem;
 use crate::{Agreed, OneCloud};
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 use tercet_api::kinds::{self, Spec};
-use tercet_api::queues::QueueStats;
+use tercet_api::queues::{HELD_MESSAGES, QueueStats};
 use tercet_core::billing::{CUSTOMER, Charge, CustomerSpec, Money, Month};
 use tercet_core::queues::{QUEUE, QueueName, QueueSpec, Stage};
 use tercet_core::quote::shown;
+use tercet_core::rejection::Code;
+use tercet_core::services::kind::SERVICE;
 
 /// How long a plan waits for a count. A queue whose home is down must not delay it for long.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What a message says of a plan with losses.
+pub const LOSES: &str = "loses or exposes data, or loses money";
 
 /// The data and the money that an edit loses, each as a clause for a plan.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,7 +36,9 @@ impl Client {
     /// Finds what an edit loses. It does not fail: a loss that the clouds cannot rule out is reported.
     pub async fn edit_losses(&self, edit: &Edit) -> Losses {
         let observed = match edit.id.kind.as_str() {
+            QUEUE if edit.action() == Action::Create => self.revived_messages(edit).await,
             QUEUE => self.lost_messages(edit).await,
+            SERVICE => Some(self.exposed_credentials(edit).await),
             CUSTOMER => self.lost_charges(edit).await,
             _ => None,
         };
@@ -39,6 +47,20 @@ impl Client {
         let kind = kinds::find(&edit.id.kind);
         let certain = kind.map(|kind| kind.losses(&edit.id, edit.held().as_ref(), edit.after.as_ref()));
         Losses { all: [certain.unwrap_or_default(), observed.clone()].concat(), observed }
+    }
+
+    /// The messages of a deleted queue, which would be delivered to the consumers of the new one.
+    async fn revived_messages(&self, edit: &Edit) -> Option<Vec<String>> {
+        edit.before.as_ref()?;
+        let name: &QueueName = &edit.id.name.parse().ok()?;
+        let read = |cloud: OneCloud| async move {
+            let is_held = |it: &Problem| (it.code == Code::UnknownQueue.as_str()).then(|| it.extra.contains_key(HELD_MESSAGES));
+            cloud.queue_stats(name).await.map(|stats| stats.map(|_| true)).or_else(|error| error.recover(is_held))
+        };
+
+        let client = self.with_patience(Patience::interactive(COUNT_TIMEOUT));
+        let is_empty = client.quorum("the deleted queue's messages", read).await.is_ok_and(|is_held| !*is_held);
+        (!is_empty).then(|| vec!["the messages of the deleted queue are delivered again, unless you then purge them".into()])
     }
 
     async fn lost_messages(&self, edit: &Edit) -> Option<Vec<String>> {

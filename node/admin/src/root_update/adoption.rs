@@ -77,14 +77,6 @@ impl Survey<'_> {
         }
     }
 
-    /// Like [`Self::only_intact`], unless that rests on the intact cloud's own word about a silent third cloud.
-    pub fn proven_only_intact(&self) -> Option<&CloudId> {
-        self.only_intact().filter(|intact| {
-            let third = self.third(intact);
-            self.convicted.contains(third) || self.answer_of(third).is_some()
-        })
-    }
-
     /// Objects to an adoption while the third cloud works. That is its own word, so --force overrides it.
     pub fn needless_adoption(&self) -> Option<String> {
         let third = self.third(self.adopted.as_ref()?);
@@ -108,12 +100,10 @@ impl Survey<'_> {
 }
 
 impl Run<'_> {
-    /// Decides whose history is adopted, if any. `--force` stands for `--adopt` only where there is no other way out, and never
-    /// turns an update that was begun without an adoption into one.
+    /// Decides whose history is adopted, if any.
     pub(super) fn choose_adopted(&mut self, stored: Option<&Draft>) -> Result<()> {
         let begun_with = stored.and_then(|draft| draft.adopted.as_ref());
-        let forced = self.survey.proven_only_intact().filter(|_| self.request.force && stored.is_none());
-        let adopted = self.request.adopt.or(begun_with).or(forced).cloned();
+        let adopted = self.request.adopt.or(begun_with).cloned();
         ensure!(
             adopted.as_ref().is_none_or(|cloud| self.survey.clouds.contains_key(cloud)),
             "--adopt must name one of the other two clouds. Nothing was changed"

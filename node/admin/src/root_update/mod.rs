@@ -300,15 +300,6 @@ impl Run<'_> {
             objections
                 .push(format!("the draft does not keep {lacking}, which appeared after it was written. {repair}"));
         }
-        // A --force that is meant for an objection must not adopt a history as well.
-        if let Some(adopted) = self.survey.adopted.as_ref().filter(|_| self.request.adopt.is_none()) {
-            ensure!(
-                objections.is_empty(),
-                "{}. Nothing was changed. To override this, and to go on from the history of {adopted} alone, pass both --force \
-                 and --adopt {adopted}",
-                objections.join(";\n")
-            );
-        }
         ensure!(
             force || objections.is_empty(),
             "{}. Nothing was changed; --force overrides this",

@@ -172,7 +172,6 @@ async fn an_adoption_is_advised_only_after_a_proven_conviction_and_needs_only_th
     assert_eq!(survey.only_intact(), None, "azure may only be down");
     survey.convicted.insert(azure.clone());
     assert_eq!(survey.only_intact(), Some(&aws));
-    assert_eq!(survey.proven_only_intact(), Some(&aws));
     for (adopted, is_allowed) in [(None, false), (Some(azure), false), (Some(aws), true)] {
         survey.adopted = adopted;
         assert_eq!(survey.objections().is_ok(), is_allowed, "{:?}", survey.adopted);

@@ -22,9 +22,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_api::queues::{
-    ANY_RECEIPT, Message, Messages, NEVER_ALONE, OPTIONS_HEADER, QueueStats, Queues, WHOLE_GROUPS,
+    ANY_RECEIPT, HELD_MESSAGES, Message, Messages, NEVER_ALONE, OPTIONS_HEADER, QueueStats, Queues, WHOLE_GROUPS,
 };
 use tercet_api::schemas::{EventId, Name};
+use tercet_core::canonical::canonicalise;
 use tercet_core::cloudevents::is_json;
 use tercet_core::genesis::CloudSet;
 use tercet_core::ids::{CloudId, TenantId};
@@ -234,7 +235,10 @@ impl Context {
             return Ok(declared);
         }
         let _ = timeout(DECLARING, async { while agreed.changed().await.is_ok() && look().is_err() {} }).await;
-        look()
+
+        // A deleted queue keeps its messages, and a plan that declares it again asks for them.
+        let held = self.api.replica.read(|view| Ok(view.state.queues().stats(name, view.now).held.iter().sum::<u64>()))?;
+        look().map_err(|problem: Problem| if held > 0 { problem.with(HELD_MESSAGES, held) } else { problem })
     }
 
     async fn forward(&self, name: &QueueName, hops: u8, task: Task) -> Result<Served, Problem> {
@@ -281,10 +285,15 @@ impl Context {
         let (seq, content) = message.unzip();
         let (id, content_type, bytes, attributes) =
             content.map(|it| (it.key.id().to_owned(), it.content_type, it.payload, it.attributes)).unwrap_or_default();
-        let payload = match std::str::from_utf8(&bytes) {
-            Ok(json) if is_json(&content_type) => serde_json::from_str(json).ok(),
-            Ok(text) if content_type.starts_with("text/") => to_raw_value(text).ok(),
-            _ => None,
+
+        // A line of JSON cannot hold every spelling, so one that is not canonical also comes as bytes.
+        let (payload, is_exact) = match std::str::from_utf8(&bytes) {
+            Ok(_) if is_json(&content_type) => match canonicalise(&bytes) {
+                Ok(json) => (serde_json::from_slice(&json).ok(), json == bytes),
+                Err(_) => (None, false),
+            },
+            Ok(text) if content_type.starts_with("text/") => (to_raw_value(text).ok(), true),
+            _ => (None, false),
         };
         Message {
             id,
@@ -294,7 +303,7 @@ impl Context {
             fencing: None,
             seq,
             content_type,
-            payload_base64: (payload.is_none() && !bytes.is_empty()).then(|| BASE64_STANDARD.encode(bytes)),
+            payload_base64: (!is_exact && !bytes.is_empty()).then(|| BASE64_STANDARD.encode(bytes)),
             payload,
             attributes: attributes.into_iter().filter(|(name, value)| name != "type" || value != PLAIN).collect(),
             waits_for,

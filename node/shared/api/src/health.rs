@@ -11,6 +11,9 @@ use tercet_core::quote::Command;
 /// The response header that marks a read as possibly stale. Its value is [`Stale::as_str`].
 pub const STALE_HEADER: &str = "tercet-stale";
 
+/// The request header with which a client asks a node to refuse a read that it would mark as stale.
+pub const UNLESS_STALE_HEADER: &str = "tercet-unless-stale";
+
 /// The request header with which a client asks a cloud that is cut off to refuse the request, so that it can try another cloud.
 pub const UNLESS_CUT_OFF_HEADER: &str = "tercet-unless-cut-off";
 

@@ -38,6 +38,8 @@ pub mod jobs;
 #[doc(hidden)]
 pub mod kinds;
 pub mod leases;
+#[doc(hidden)]
+pub mod lenient;
 #[cfg(feature = "log")]
 #[doc(hidden)]
 pub mod log;

@@ -12,6 +12,9 @@ pub use tercet_core::queues::{Guarantee, Stage};
 pub const OPTIONS_HEADER: &str = "tercet-queue-options";
 /// Fail unless a second cloud stores the change.
 pub const NEVER_ALONE: &str = "never-alone";
+/// The member of the error `unknown_queue` that counts the messages which a deleted queue still holds.
+#[doc(hidden)]
+pub const HELD_MESSAGES: &str = "heldMessages";
 /// Receive consecutive messages of a group together.
 pub const WHOLE_GROUPS: &str = "whole-groups";
 /// Acknowledge a message by the receipt of any of its deliveries.
@@ -139,6 +142,7 @@ pub struct Message {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schemas", schema(value_type = Option<serde_json::Value>))]
     pub payload: Option<Box<RawValue>>,
+    /// The exact bytes, unless `payload` gives them. JSON that is not canonical has both members.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub payload_base64: Option<String>,
     /// The CloudEvent attributes, including `after`, `group`, `delayms`, `ttlms`.

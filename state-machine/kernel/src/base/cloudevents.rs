@@ -485,7 +485,8 @@ fn string(name: &'static str, value: Json<'_>) -> Result<String, EventError> {
     }
 }
 
-fn decode_base64(name: &'static str, value: Json<'_>) -> Result<Vec<u8>, EventError> {
+#[doc(hidden)]
+pub fn decode_base64(name: &'static str, value: Json<'_>) -> Result<Vec<u8>, EventError> {
     BASE64.decode(string(name, value)?).map_err(|_| EventError::NotBase64(name))
 }
 

@@ -197,3 +197,6 @@ pub const CHANGE_DAYS_SINCE: u32 = 13;
 /// From this version of the register rules, the clouds confirm a withdrawal by themselves, and index corrections and
 /// subjects.
 pub const INDEX_SINCE: u32 = 13;
+/// From this version of the register rules, only an acknowledgement releases the messages that name a message in `after`, and a
+/// queue with targets has no default TTL.
+pub const SAFE_QUEUES_SINCE: u32 = 13;

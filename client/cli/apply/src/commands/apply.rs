@@ -1,7 +1,6 @@
 //! `tercet apply`.
 
 use crate::declared::services::advice::Advice;
-use crate::declared::services::env::warn_about_env;
 use crate::declared::{ChangeArgs, Cluster, FileArgs, LossArgs, carry_out};
 use clap::Args;
 use tercet_cli_kit::exit::Failure;
@@ -12,7 +11,7 @@ use tercet_cli_kit::session::Globals;
   tercet apply -f shop.toml --plan
   tercet apply -f shop.toml --why 'the shop opens'
   tercet apply -f base.toml -f services.yaml
-  tercet apply -f deploy/ --set prod --prune --refuse-loss
+  tercet apply -f deploy/ --set prod --prune
   tercet apply -f saved.json --restore
   printf '[[tenant]]\\nname = \"shop\"\\n' | tercet apply -f -
   tercet get role -o json | tercet apply -f - --plan
@@ -54,9 +53,6 @@ pub async fn run(globals: &Globals, command: &Apply) -> Result<(), Failure> {
     let mut plan = cluster.compare_files(&command.files, &command.change.account).await?;
     cluster.guard(&mut plan, command.restore_keys).await?;
     plan.on_loss = command.loss.on_loss(command.files.reads_stdin());
-    for warning in warn_about_env(&plan.steps) {
-        tercet::tell!("warning: {warning}");
-    }
     let advice = Advice::of(&cluster, &plan).await;
     carry_out(&cluster, &command.change, plan).await?;
     advice.tell(!command.change.plan);

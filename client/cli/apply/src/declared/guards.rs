@@ -8,17 +8,17 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, IsTerminal, stderr, stdin};
 use std::path::Path;
 use tercet::context::read_signing_key;
-use tercet::plan::Guarded;
+use tercet::plan::{Guarded, LOSES};
 use tercet_cli_kit::exit::{Failure, REFUSED};
 use tercet_core::declared::ObjectId;
 
 /// The flags of the commands whose plan may lose more than the user expects.
 #[derive(Debug, Clone, Args)]
 pub struct LossArgs {
-    /// Change nothing, and exit with 3, if the plan loses data or money. Without it, a terminal asks and a script only warns
+    /// Do not ask at a terminal either: exit with 3 if the plan loses or exposes data, or loses money
     #[arg(long)]
     refuse_loss: bool,
-    /// Do not ask or warn if the plan loses data or money
+    /// Go on even if the plan loses or exposes data, or loses money
     #[arg(long, conflicts_with = "refuse_loss")]
     yes: bool,
 }
@@ -29,7 +29,7 @@ pub enum OnLoss {
     /// It goes on, because the command or a flag asks for that loss.
     #[default]
     Accept,
-    /// A user at a terminal is asked, and a script gets a warning.
+    /// A user at a terminal is asked, and a script is refused.
     Ask {
         /// Stdin held a file, so it does not tell whether there is a terminal.
         has_read_stdin: bool,
@@ -132,23 +132,17 @@ pub(super) fn confirm_losses(
         return Ok(());
     }
 
-    let has_read_stdin = match on_loss {
-        OnLoss::Ask { has_read_stdin } if !is_plan => has_read_stdin,
+    let terminal = match on_loss {
+        OnLoss::Ask { has_read_stdin } if !is_plan => terminal(has_read_stdin),
         OnLoss::Ask { .. } | OnLoss::Accept => return Ok(()),
-        OnLoss::Refuse => {
-            let advice = "if that is intended, pass --yes instead of --refuse-loss";
-            let why = format!("this plan loses data or money, so nothing was changed\n{losses}\n{advice}");
-            return Err(Failure::new(REFUSED, why));
-        }
+        OnLoss::Refuse => None,
+    };
+    let Some(terminal) = terminal else {
+        let why = format!("this plan {LOSES}, so nothing was changed\n{losses}\nif that is intended, pass --yes");
+        return Err(Failure::new(REFUSED, why));
     };
 
-    // Scripts from before this question must keep working.
-    let Some(terminal) = terminal(has_read_stdin) else {
-        cluster.globals.warn(format!("this plan loses data or money; --refuse-loss would stop it\n{losses}"));
-        return Ok(());
-    };
-
-    tercet::tell!("This plan loses data or money:\n{losses}\nGo on? [y/N]");
+    tercet::tell!("This plan {LOSES}:\n{losses}\nGo on? [y/N]");
     let answer = BufReader::new(terminal).lines().next().and_then(Result::ok).unwrap_or_default();
     match answer.trim().to_ascii_lowercase().as_str() {
         "y" | "yes" => Ok(()),

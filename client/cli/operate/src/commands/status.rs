@@ -32,7 +32,7 @@ use tercet_core::register::RULES;
   tercet status --check > /dev/null && ./deploy
   watch -n1 tercet status
 
-Queries every node. The exit code is 4 if no node reports its status, and 3 if all reject the token. Otherwise it is 0 for any \
+Queries every node. The exit code is 4 if no two clouds work together, and 3 if all nodes reject the token. Otherwise it is 0 for any \
 verdict, unless you pass --check.")]
 pub struct Status {
     /// Exit with 1 if the verdict is degraded or unknown, and with 3 if it is critical
@@ -92,7 +92,7 @@ pub async fn run(globals: &Globals, command: &Status) -> Result<(), Failure> {
         output::print(&format!("{heading}\n\n{}", globals.advice(details)))?;
     }
     if status.clouds.iter().any(|cloud| cloud.nodes.iter().any(|node| node.reachable)) {
-        return checked;
+        return checked.and_then(|()| expect_quorum(&client, &status));
     }
     let mut nodes = status.clouds.iter().flat_map(|cloud| &cloud.nodes).filter(|node| node.listens).peekable();
     if nodes.peek().is_some() && nodes.clone().all(refuses_token) {
@@ -105,6 +105,17 @@ pub async fn run(globals: &Globals, command: &Status) -> Result<(), Failure> {
             None => "no node answers; is the cluster running? Start it with `tercetd up`".into(),
         },
     ))
+}
+
+fn expect_quorum(client: &Client, status: &ClusterStatus) -> Result<(), Failure> {
+    // A cloud that refuses to tell its status may be working.
+    let may_work = |cloud: &&CloudStatus| {
+        matches!(CloudState::of(cloud, &status.clouds), CloudState::Healthy | CloudState::Degraded | CloudState::Unknown)
+    };
+    match client.is_quorum(status.clouds.iter().filter(may_work).map(|cloud| &cloud.cloud)) {
+        true => Ok(()),
+        false => Err(Failure::new(NO_QUORUM, "no two clouds work together, so nothing becomes FINAL")),
+    }
 }
 
 /// The result of `--check`. Its codes are those that `tercet doctor` has for a warning and for a problem.

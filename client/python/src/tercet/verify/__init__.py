@@ -56,7 +56,7 @@ class Certified:
 
 @dataclass(frozen=True)
 class Audited:
-    """What a bundle proves under the snapshot with this `digest`. Check `kind`: a proof of omission verifies too.
+    """What a bundle proves under the snapshot with this `digest`.
 
     An `event` has a `position` in the audit log. A `ledger-row`, such as an invoice, has a `row` and no event.
     The receipts of anchors are not checked; `tercet audit verify` does that.
@@ -83,7 +83,7 @@ class SignedDecision:
 
 @dataclass(frozen=True)
 class Outcome:
-    """What confirmers have decided. Check `kind`, and that the tenant, source and id are those that you expect.
+    """What confirmers have decided. Check that the tenant, source and id are those that you expect.
 
     `level` is None for a rejected event. `ignored` counts the decisions by other keys.
     """
@@ -163,9 +163,11 @@ def certificate(data: bytes | str, trust: Trust) -> Certified:
     )
 
 
-def bundle(data: bytes, trust: Trust) -> Audited:
-    """Verifies a file of `tercet audit export`, or raises `Refused`."""
+def bundle(data: bytes, trust: Trust, *, expect: Literal["omission"] | None = None) -> Audited:
+    """Verifies a file of `tercet audit export`, or raises `Refused`. So does a proof of omission that is not expected."""
     proven = verify_bundle(data, trust)
+    if expect is not None or proven["kind"] == "omission":
+        _require_kind(proven["kind"], expect or "event")
     row = bytes.fromhex(proven["row"]) if "row" in proven else None
     event = certificate(certificate_in(data), trust) if row is None else None
     return Audited(proven["kind"], event, proven.get("position"), row, proven["digest"])
@@ -177,12 +179,19 @@ def position(data: bytes, trust: Trust) -> Position:
     return Position(it["id"], it["change"], it["height"], it["index"], it["time"], it["sealedBy"])
 
 
-def decisions(data: bytes, trust: Trust, confirmers: Iterable[tuple[str, str]]) -> Outcome:
-    """Verifies a file of `tercet event certificate --decisions`, or raises `Refused`.
+def decisions(
+    data: bytes,
+    trust: Trust,
+    confirmers: Iterable[tuple[str, str]],
+    *,
+    expect: Literal["confirmed", "rejected"] = "confirmed",
+) -> Outcome:
+    """Verifies that a file of `tercet event certificate --decisions` proves the expected outcome, or raises `Refused`.
 
     `confirmers` has pairs of a cloud and a public key in hexadecimal. Do not take them from the file's sender.
     """
     proven = verify_decisions(data, trust, _keys(trust, confirmers))
+    _require_kind(proven["kind"], expect)
     content = proven["content"]
     return Outcome(
         kind=proven["kind"],
@@ -215,6 +224,11 @@ def period(data: bytes, trust: Trust, confirmers: Iterable[tuple[str, str]] | No
         rest = (dict(content["attributes"]), content["payload"], content["supersedes"], list(map(_decision, signed)))
         events.append(PeriodEvent(it["position"], it["outcome"], content["key"][0], content["key"][1], *rest))
     return Period(proven["tenant"], proven["first"] and proven["first"]["time"], proven["last"]["time"], events)
+
+
+def _require_kind(found: str, expected: str) -> None:
+    if found != expected:
+        raise Refused(f"the file is genuine, but its kind is {found}, not {expected}")
 
 
 def _keys(trust: Trust, confirmers: Iterable[tuple[str, str]]) -> set[tuple[str, str]]:

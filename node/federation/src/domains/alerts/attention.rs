@@ -25,6 +25,9 @@ pub const VACANT_AFTER_MS: u64 = 30_000;
 const LASTING: Duration = Duration::from_secs(120);
 /// An expired message leaves nothing that a person could clear, so its alert ends after this time.
 const EXPIRED_FOR: Duration = Duration::from_secs(3600);
+/// A target without a consumer fills its queue, although the others keep up.
+const BACKLOG: &str = "the queue is over half full, and refuses messages once it is full; `tercet queue stats` shows each target's \
+                       backlog. Start that target's consumer, remove the target, or give the queue a ttl";
 /// How far back a role's history is searched for the latest release.
 const RECENT_CHANGES: u64 = 16;
 pub const VACANT: &str = "vacant";
@@ -83,14 +86,19 @@ pub async fn changed_counts(replica: &Replica, known: &mut (u64, usize)) {
 impl Attention {
     /// A message with targets ends once all have acknowledged it, so one that expires has missed a target. Other queues lose only
     /// what their publishers gave a `ttl`.
-    fn find_expired(&mut self, view: &View<'_>) {
+    fn find_lagging_targets(&mut self, view: &View<'_>) {
         let says = "messages have expired before every target had delivered them; `tercet queue stats` shows each target's \
                     backlog. Start that target's consumer, or raise the queue's ttl";
         let queues = view.state.queues();
         let before = std::mem::take(&mut self.expired);
 
-        for (name, _) in queues.declared().iter().filter(|(_, queue)| queue.spec.fans_out()) {
-            let count = queues.stats(name, view.now).totals.expired;
+        for (name, queue) in queues.declared().iter().filter(|(_, queue)| queue.spec.fans_out()) {
+            let stats = queues.stats(name, view.now);
+            if stats.held.iter().sum::<u64>() > queue.spec.max_messages / 2 || stats.bytes > queue.spec.max_bytes / 2 {
+                self.found.push(Raised::new(&name.to_string(), "backlog", Severity::Medium, BACKLOG));
+            }
+
+            let count = stats.totals.expired;
             let rose =
                 before.get(name).and_then(|(known, rose)| if count > *known { Some(Instant::now()) } else { *rose });
             self.expired.insert(name.clone(), (count, rose));
@@ -105,7 +113,7 @@ impl Attention {
         let tenants: Vec<TenantId> = replica.read(|view| {
             self.has_subjects = !view.state.queues().declared().is_empty();
             self.found = dead_letters(&view);
-            self.find_expired(&view);
+            self.find_lagging_targets(&view);
             for tenant in full_tenants(&view) {
                 self.has_subjects = true;
                 self.found.push(quota_full(tenant));

@@ -63,24 +63,31 @@ async fn publish(
     let Change { shared, name, .. } = change;
     let needs_quorum = change.spec.guarantee == Guarantee::GlobalQuorum;
     let signature = if needs_quorum { verified(shared, name, &messages, signature)? } else { None };
-    let keys: Vec<Key> = messages.iter().filter(|_| needs_quorum).map(|it| Key::of(it.key.id())).collect();
+    let keys: Vec<Key> = messages.iter().map(|it| Key::of(it.key.id())).collect();
     let Done::Published(taken) = change.apply(Request::publish(messages, signature, timeout_ms)).await? else {
         return Err(ProposeError::OutcomeUnknown.into());
     };
     let mut results: Vec<Result<_, Rejection>> =
         taken.into_iter().map(|new| Ok(Published::Accepted { new: new? })).collect();
-    until(shared, |view| keys.iter().all(|key| view.state.queues().stage(name, *key) != Some(Stage::Voting))).await?;
+    if needs_quorum {
+        until(shared, |view| keys.iter().all(|key| view.state.queues().stage(name, *key) != Some(Stage::Voting))).await?;
+    }
     let page = shared.replica.read(|view| {
         let queues = view.state.queues();
-        for (result, key) in
-            results.iter_mut().zip(&keys).filter(|(it, key)| it.is_ok() && queues.stage(name, **key).is_none())
-        {
-            if let Some(ended) =
-                queues.message(view.records, name, *key)?.filter(|it| it.stage == Stage::TimeoutExceeded)
-            {
-                *result = Ok(Published::TimedOut { voted: ended.reached, missing: ended.missing });
+        for (result, key) in results.iter_mut().zip(&keys) {
+            let Ok(Published::Accepted { new }) = *result else { continue };
+            if (new && !needs_quorum) || queues.stage(name, *key).is_some() {
+                continue;
+            }
+
+            let Some(ended) = queues.message(view.records, name, *key)? else { continue };
+            match ended.stage {
+                Stage::TimeoutExceeded => *result = Ok(Published::TimedOut { voted: ended.reached, missing: ended.missing }),
+                Stage::Expired | Stage::Purged if !new => *result = Err(ended_undelivered(ended.stage)),
+                _ => {}
             }
         }
+
         // A duplicate may have arrived in another cloud's parcel, so wait for the copies of all pages, not only this
         // cloud's own.
         Ok(if results.contains(&Ok(Published::Accepted { new: false })) { queues.pages() } else { queues.own_pages() })
@@ -104,6 +111,13 @@ async fn publish(
         return Err(refusal(Code::OutcomeUnknown, detail));
     }
     Ok(Found::Published { results, held_by })
+}
+
+/// The refusal of a duplicate whose original will not be delivered, so that success would promise too much.
+fn ended_undelivered(stage: Stage) -> Rejection {
+    let how = if stage == Stage::Expired { "has expired" } else { "was purged, or moved to a dead-letter queue" };
+    let detail = format!("the message with this id {how}; to have it delivered, publish it under a new id");
+    Rejection::Refused { code: Code::IdReuse, detail }
 }
 
 /// Verifies the tenant's signature of a batch (PROTOCOL.md, "Tenant signatures"). The other clouds do not vote for a

@@ -182,12 +182,12 @@ async fn checks(context: &Context) -> Result<Vec<Check>, Problem> {
 
 /// Returns this node's health and load, for load balancers.
 ///
-/// `status` is `degraded` while the node is not ready, or its cloud is cut off or catching up. The HTTP status is 200 either way,
-/// unless `?strict` is given. With `?verbose`, `verdict` is the cluster's, as `/v1/dashboard` gives it to an administrator.
+/// `status` is `degraded` while the node is not ready, or its cloud is cut off or catching up. The HTTP status is then 503, except that a
+/// cloud which is only catching up still serves. With `?verbose`, `verdict` is the cluster's, as `/v1/dashboard` gives it to an administrator.
 #[utoipa::path(
     get, path = "/health", tag = "health", security(()),
     params(
-        ("strict" = Option<bool>, Query, description = "answer 503 while degraded"),
+        ("strict" = Option<bool>, Query, description = "also answer 503 while the cloud is catching up"),
         ("verbose" = Option<bool>, Query, description = "add the cluster's verdict"),
     ),
     responses((status = 200, body = HealthWithVerdict), (status = 503, body = HealthWithVerdict)),
@@ -199,15 +199,16 @@ pub async fn health(
     // The signing check is ignored here. A cloud that may not sign still serves reads and its operator's requests.
     let wrong = checks(&context).await?.into_iter().find(|check| !check.ok && check.name != SIGNING);
     let progress = context.api.federation.shared.catching_up()?;
-    let why = match wrong {
-        Some(check) => Some(Vec::from_iter([check.detail].into_iter().chain(progress)).join("; ")),
-        None => (context.staleness().await == Some(Stale::CutOff)).then(|| CUT_OFF.to_owned()).or(progress),
+    let (serves, why) = match wrong {
+        Some(check) => (false, Some(Vec::from_iter([check.detail].into_iter().chain(progress)).join("; "))),
+        None if context.staleness().await == Some(Stale::CutOff) => (false, Some(CUT_OFF.to_owned())),
+        None => (true, progress),
     };
     let probes = context.api.federation.probes().into_iter().map(|(cloud, took)| (cloud, took.as_secs_f64() * 1000.0));
     let replica = &context.api.replica;
     let epoch = replica.read(|view| Ok(view.state.head(&context.cloud).map(|head| head.epoch.to_string())))?;
     let is_leader = replica.leadership().borrow().is_leader;
-    let fails = why.is_some() && has_flag(query.as_deref(), "strict");
+    let fails = !serves || (why.is_some() && has_flag(query.as_deref(), "strict"));
     let health = Health {
         status: if why.is_none() { "healthy" } else { "degraded" }.to_owned(),
         why,

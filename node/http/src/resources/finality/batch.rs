@@ -8,6 +8,7 @@ use super::{corrections, view};
 use crate::error::Problem;
 use crate::request::{Params, Search, media_type, unsupported};
 use crate::routes::{Routes, routes};
+use crate::shortfall::{expect_all_taken, expect_level};
 use crate::waits::{WaitSearch, wait_for_levels};
 use crate::{Context, Stopping};
 use axum::Json;
@@ -29,7 +30,7 @@ use tercet_core::tenants::{BatchTree, TenantSignature};
 pub const BATCH_SIGNATURE: &str = "tercet-batch-signature";
 
 pub fn routes() -> Routes {
-    routes![submit_batch(Operator): [BadSignature, KeyReused]]
+    routes![submit_batch(Operator): [BadSignature, KeyReused, PartlyRefused, Rejected]]
 }
 
 type Parsed = Result<(Content, Option<TenantSignature>), Problem>;
@@ -46,7 +47,7 @@ type Hashed = Result<(Hash, Content, Option<TenantSignature>), Problem>;
     ),
     request_body(content((Batch = "application/json"), (Vec<CloudEvent> = "application/cloudevents-batch+json"))),
     responses(
-        (status = 200, description = "one result per event, accepted or rejected", body = BatchAnswer),
+        (status = 200, description = "one receipt per event", body = BatchAnswer),
     ),
 )]
 pub async fn submit_batch(
@@ -130,7 +131,12 @@ pub async fn submit_batch(
         });
         receipt.map_or_else(|problem| BatchResult::Error(Box::new(problem.into())), BatchResult::Ok)
     });
-    Ok(Json(BatchAnswer { results: results.collect() }))
+    let answer = BatchAnswer { results: results.collect() };
+
+    let receipts = answer.results.iter().map(|result| if let BatchResult::Ok(it) = result { Some(it) } else { None });
+    expect_all_taken(&headers, receipts.clone().map(|receipt| receipt.is_none()), &answer)?;
+    expect_level(&headers, (search.wait, receipts.flatten().map(|receipt| receipt.level)), &answer)?;
+    Ok(Json(answer))
 }
 
 fn read_batch(

@@ -6,6 +6,7 @@ use crate::Context;
 use crate::error::Problem;
 use crate::request::{Params, Search, expect_type, from_json, read_json};
 use crate::routes::{Routes, routes};
+use crate::shortfall::expect_all_taken;
 use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
@@ -46,7 +47,7 @@ pub fn routes() -> Routes {
     routes![
         decide(Operator): [AlreadyVoted, Forbidden, NotConfirmable, NotManual, UnknownContent, UnknownEvent],
         // A confirmer has only the viewer right. Its signature is what allows a decision.
-        decide_as_confirmer(Viewer),
+        decide_as_confirmer(Viewer): [PartlyRefused],
     ]
 }
 
@@ -135,7 +136,10 @@ pub async fn decide_as_confirmer(
             *refusal = result.err().map(|rejection| naming_first(&context, &tenant, key, rejection)).transpose()?;
         }
     }
-    Ok(Json(DecisionsAnswer { refusals: refusals.into_iter().map(|refusal| refusal.map(Into::into)).collect() }))
+
+    let answer = DecisionsAnswer { refusals: refusals.into_iter().map(|refusal| refusal.map(Into::into)).collect() };
+    expect_all_taken(&headers, answer.refusals.iter().map(Option::is_some), &answer)?;
+    Ok(Json(answer))
 }
 
 /// The refusal of a decision. If this cloud has voted already, it says whose decision came first.

@@ -8,6 +8,7 @@ use crate::error::Problem;
 use crate::request::{Params, Search, expect_type, from_json, media_type, read_body, unsupported};
 use crate::resources::metrics::{Measure, Number};
 use crate::routes::{Routes, routes};
+use crate::shortfall::expect_level;
 use crate::waits::{WaitFor, WaitSearch, wait_for_known_levels, wait_for_level};
 use crate::{Context, Stopping};
 use axum::Json;
@@ -48,9 +49,9 @@ pub const SIGNATURE: &str = "tercet-signature";
 
 pub fn routes() -> Routes {
     routes![
-        submit(Operator): [AlreadyCorrected, BadSignature, IdReuse, KeyReused, MissingReference, QuotaExceeded],
-        levels(Viewer),
-        get(Viewer): [Forbidden, UnknownEvent],
+        submit(Operator): [AlreadyCorrected, BadSignature, IdReuse, KeyReused, MissingReference, QuotaExceeded, Rejected],
+        levels(Viewer): [OutcomeUnknown, Rejected],
+        get(Viewer): [Forbidden, OutcomeUnknown, Rejected, UnknownEvent],
     ]
     .measure(measure)
 }
@@ -144,7 +145,9 @@ pub async fn submit(
     receipt.level = waited.ok().flatten().unwrap_or(receipt.level);
     let status = if receipt.new { StatusCode::CREATED } else { StatusCode::OK };
     let location = [(header::LOCATION, location(&tenant, spelled.key()))];
-    Ok((status, location, Json(view::receipt(&tenant, spelled.key(), receipt))).into_response())
+    let receipt = view::receipt(&tenant, spelled.key(), receipt);
+    expect_level(&headers, (search.wait, [receipt.level]), &receipt)?;
+    Ok((status, location, Json(receipt)).into_response())
 }
 
 /// Returns the URL path of an event, for the `Location` header.
@@ -313,9 +316,10 @@ pub async fn get(
         let Some(event) = applied.state.event(applied.records, &tenant, &key)? else { return Ok(None) };
         let confirmation = super::decisions::confirmation(applied, &known, &key, &event.record.tag)?;
         let sequel = corrections::sequel(&applied, &tenant, &event.record)?;
-        Ok(Some((Shown::new(applied.state, &known, &key, event, &headers), confirmation, sequel)))
+        Ok(Some((event.record.level, Shown::new(applied.state, &known, &key, event, &headers), confirmation, sequel)))
     })?;
-    let (shown, confirmation, sequel) = shown.ok_or_else(|| context.unknown_event(&tenant, &key))?;
+    let (level, shown, confirmation, sequel) = shown.ok_or_else(|| context.unknown_event(&tenant, &key))?;
+    expect_level(&headers, (search.wait, [level]), &serde_json::json!({ "level": level }))?;
     match shown? {
         Shown::Whole(event) => Ok(Json(EventAnswer::new(*event, confirmation, sequel)).into_response()),
         Shown::CloudEvent(form, content, level) => forms::show(form, &content, level),
@@ -412,5 +416,8 @@ pub async fn levels(
     erased.iter().for_each(|(at, _)| subjects[*at] = None);
     let open = subjects.into_iter().zip(&mut levels).filter_map(|(subject, level)| Some((subject?, level)));
     wait_for_known_levels(&context, &stopping, open.collect(), search).await?;
-    Ok(Json(LevelsAnswer::new(levels, erased)))
+    let answer = LevelsAnswer::new(levels, erased);
+    let reached = answer.known.levels.iter().map(|level| level.unwrap_or(Level::Pending));
+    expect_level(&headers, (search.wait, reached), &answer)?;
+    Ok(Json(answer))
 }

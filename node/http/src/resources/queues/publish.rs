@@ -8,6 +8,7 @@ use crate::resources::finality::batch::BATCH_SIGNATURE;
 use crate::resources::finality::events::read_event;
 use crate::resources::finality::forms::{BATCH, JSON, STRUCTURED};
 use crate::routes::{Routes, routes};
+use crate::shortfall::expect_all_taken;
 use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
@@ -22,6 +23,7 @@ use tercet_core::canonical::{self, Json as Value};
 use tercet_core::content::Content;
 use tercet_core::genesis::CloudSet;
 use tercet_core::queues::route::HOPS;
+use tercet_core::queues::message::with_payload;
 use tercet_core::queues::{Guarantee, MAX_BATCH, MAX_BATCH_BYTES, Options, QueueName, Request};
 use tercet_core::quote::{abridge, shown};
 use tercet_core::rejection::Code;
@@ -31,7 +33,7 @@ use utoipa::IntoParams;
 
 pub fn routes() -> Routes {
     routes![
-        publish(Operator): [UnknownQueue, BadSignature, IdReuse, QueueFull, TooLarge, QuotaExceeded, TimeoutExceeded, HomeUnreachable, LoopDetected, NoHopsLeft],
+        publish(Operator): [UnknownQueue, BadSignature, IdReuse, QueueFull, TooLarge, QuotaExceeded, TimeoutExceeded, HomeUnreachable, LoopDetected, NoHopsLeft, PartlyRefused],
     ]
 }
 
@@ -77,7 +79,7 @@ pub async fn publish(
 ) -> Result<Json<Published>, Problem> {
     let (bytes, _room) = context.read_large(&headers, body, MAX_BATCH_BYTES).await?;
     let spec = context.queue(&name).await?.spec;
-    let Read { messages, signature, is_batch } = read(&context, &name, &headers, &bytes)?;
+    let Read { messages, signature, is_batch } = read(&context, (&name, spec.guarantee), &headers, &bytes)?;
     drop(bytes);
     let (mut ids, mut valid) = (Vec::with_capacity(messages.len()), Vec::with_capacity(messages.len()));
     for item in messages {
@@ -116,7 +118,9 @@ pub async fn publish(
     }
     let held_by = context.names(held_by);
     let missing = context.api.directory.genesis.clouds().filter(|it| spec.is_target(it) && !held_by.contains(it));
-    Ok(Json(Published { results: told, path, missing: missing.cloned().collect(), held_by }))
+    let answer = Published { results: told, path, missing: missing.cloned().collect(), held_by };
+    expect_all_taken(&headers, answer.results.iter().map(|result| result.error.is_some()), &answer)?;
+    Ok(Json(answer))
 }
 
 fn timed_out(context: &Context, voted: CloudSet, missing: CloudSet) -> Problem {
@@ -130,11 +134,17 @@ fn timed_out(context: &Context, voted: CloudSet, missing: CloudSet) -> Problem {
     Problem::new(Code::TimeoutExceeded, detail).with("voted", voted).with("missing", missing)
 }
 
-fn read(context: &Context, name: &QueueName, headers: &HeaderMap, body: &[u8]) -> Result<Read, Problem> {
+fn read(context: &Context, (name, guarantee): (&QueueName, Guarantee), headers: &HeaderMap, body: &[u8]) -> Result<Read, Problem> {
     let mut signature = headers.get(BATCH_SIGNATURE).map(|value| from_json(value.as_bytes())).transpose()?;
     let media_type = media_type(headers);
     if media_type == STRUCTURED || headers.keys().any(|name| name.as_str().starts_with("ce-")) {
-        let message = name.adopt(read_event(&name.tenant, headers, body)?.0).map_err(Problem::invalid)?;
+        let event = read_event(&name.tenant, headers, body)?.0;
+        let message = match guarantee {
+            Guarantee::GlobalQuorum => name.adopt(event),
+            _ if media_type == STRUCTURED => name.read_for(guarantee, canonical::parse(body)?, String::new),
+            _ => name.adopt(event).and_then(|message| with_payload(message, body.to_vec())),
+        };
+        let message = message.map_err(Problem::invalid)?;
         return Ok(Read { messages: vec![Ok(message)], signature, is_batch: false });
     }
     if ![JSON, BATCH].contains(&media_type.as_str()) {
@@ -159,7 +169,7 @@ fn read(context: &Context, name: &QueueName, headers: &HeaderMap, body: &[u8]) -
             Part::Text(text) => canonical::parse(text.get().as_bytes()).map_err(|error| error.to_string()),
         };
         let id = json.as_ref().ok().and_then(id_of);
-        json.and_then(|json| name.read(json, default_id)).map_err(|why| {
+        json.and_then(|json| name.read_for(guarantee, json, default_id)).map_err(|why| {
             let why = if is_batch { format!("messages[{at}]: {why}") } else { why };
             (abridge(id.unwrap_or_default()), Problem::invalid(why))
         })

@@ -42,10 +42,10 @@ const POLICY: Kind = Kind::of::<QueuePolicySpec>(
     "How the queue of the same name handles failures.",
 )
 .fields(&[
-    Field::new("serve_alone", Bool, "Whether a home that reaches no other cloud still serves.").default("true"),
+    Field::new("serve_alone", Bool, "Whether a home that reaches no other cloud still serves.").default("false"),
     Field::new("dead_letter_queue", Name, "The tenant's queue to which dead letters move.").example("failed"),
 ])
-.on_delete("the queue keeps its dead letters, and its home may serve alone");
+.on_delete("the queue keeps its dead letters, and its home no longer serves alone");
 
 fn queue_effects(change: &Transition<'_>) -> Vec<String> {
     let is_broadcast = |spec: &super::Spec| spec.get("guarantee").is_some_and(|it| it == "broadcast");

@@ -1,8 +1,7 @@
-//! Declared services and devices, as both `apply` and the commands of services read them. `advice.rs` and `env.rs` warn
+//! Declared services and devices, as both `apply` and the commands of services read them. `advice.rs` warns
 //! about a plan, and the other files read the objects and the agents' reports.
 
 pub mod advice;
-pub mod env;
 pub mod fleet;
 pub mod reports;
 pub mod rollouts;

@@ -1,4 +1,4 @@
-//! `tercet audit verify --full`: rehashes one cloud's stored bodies against the snapshots. Everything that the cloud says is checked
+//! `tercet audit verify --full`: rehashes each cloud's stored bodies against the snapshots. Everything that a cloud says is checked
 //! against the latest snapshot's certificate.
 
 use super::consistency::shared_code;
@@ -13,6 +13,7 @@ use tercet::rehash::{LogReader, Tally};
 use tercet::terminal::grouped;
 use tercet_cli_apply::declared::Cluster;
 use tercet_cli_kit::exit::{Failure, REFUSED};
+use tercet_cli_kit::output;
 use tercet_cli_kit::progress::bar;
 use tercet_core::audit::rehash::Row;
 use tercet_core::audit::snapshot::Snapshot;
@@ -25,19 +26,35 @@ const ASK_OTHERS: Duration = Duration::from_secs(3);
 const TELL: Duration = Duration::from_secs(10);
 
 pub async fn run(cluster: &Cluster<'_>, trust: &TrustBundle, kept: &[Kept]) -> Result<Shown, Failure> {
-    // Damage in one cloud's store is the result, and no reason to try the next cloud.
-    let read = async |walk: Walk<'_>| match rehash(walk, kept).await {
-        Err(damage) if damage.code == REFUSED => Ok(Err(damage)),
-        verified => verified.map(Ok),
-    };
-    let (verified, left_out) = walk_a_cloud(cluster, trust, None, read).await?;
-    let (fields, mut value) = verified?;
-    value["leftOut"] = json!(left_out);
-    Ok((fields, value))
+    let named = |cloud: &&CloudId| cluster.globals.cloud.as_ref().is_none_or(|only| only == *cloud);
+    let clouds = Vec::from_iter(cluster.client.clouds().iter().map(|cloud| &cloud.name).filter(named));
+    let (snapshot, _) = certified_snapshot(cluster, trust, None).await?;
+
+    // Damage in one cloud's store is no reason to leave the others unchecked.
+    let (mut tally, mut failures) = (Tally::default(), Vec::new());
+    for cloud in &clouds {
+        match async { rehash(Walk::start(cluster, cloud, &snapshot).await?, kept).await }.await {
+            Ok(counted) => tally = counted,
+            Err(failure) => failures.push((*cloud, failure)),
+        }
+    }
+    if failures.is_empty() {
+        return Ok(describe(&clouds, &snapshot, &tally));
+    }
+
+    let sound = clouds.iter().filter(|cloud| failures.iter().all(|(failed, _)| failed != *cloud));
+    let lines = failures.iter().map(told).chain(sound.map(|cloud| format!("cloud {cloud}: verified")));
+    let is_damaged = failures.iter().any(|(_, failure)| failure.code == REFUSED);
+    let code = if is_damaged { REFUSED } else { shared_code(failures.iter().map(|(_, it)| it.code).collect()) };
+    Err(Failure::new(code, Vec::from_iter(lines).join("\n  ")))
 }
 
-async fn rehash(mut walk: Walk<'_>, kept: &[Kept]) -> Result<Shown, Failure> {
-    let (fed, cloud) = (walk.log.snapshot.federation, walk.log.cloud.clone());
+fn told((cloud, failure): &(&CloudId, Failure)) -> String {
+    format!("cloud {cloud}: {}", failure.message)
+}
+
+async fn rehash(mut walk: Walk<'_>, kept: &[Kept]) -> Result<Tally, Failure> {
+    let cloud = walk.log.cloud.clone();
     if let Some(Kept { snapshot, .. }) = kept.iter().find(|it| !walk.log.chain.contains(&it.snapshot)) {
         return Err(refuse(format!("the snapshots on {cloud} lack the snapshot {} that you kept", snapshot.number)));
     }
@@ -45,27 +62,52 @@ async fn rehash(mut walk: Walk<'_>, kept: &[Kept]) -> Result<Shown, Failure> {
     while let Some((from, rows)) = walk.next(true).await? {
         walk.log.rehash(from, &rows, &mut tally).await;
     }
-    let Tally { secrets, erased, faults, first } = tally;
-    let snapshot = walk.finish();
-    let size = grouped(snapshot.log_size);
-    if let Some((_, first)) = first {
-        let count = format!("{} of {size} rows are wrong or missing", grouped(faults));
-        return Err(refuse(format!("on {cloud}, {first}. {count}; check the others with --cloud")));
+
+    let size = grouped(walk.finish().log_size);
+    match &tally.first {
+        Some((_, first)) => {
+            Err(refuse(format!("on {cloud}, {first}. {} of {size} rows are wrong or missing", grouped(tally.faults))))
+        }
+        None => Ok(tally),
     }
+}
+
+fn describe(clouds: &[&CloudId], snapshot: &Snapshot, &Tally { secrets, erased, .. }: &Tally) -> Shown {
+    let (fed, names) = (snapshot.federation, output::listed(clouds, ", "));
     let value = json!({
-        "kind": "full", "cloud": cloud, "snapshot": snapshot.number, "digest": snapshot.digest(),
+        "kind": "full", "clouds": clouds, "snapshot": snapshot.number, "digest": snapshot.digest(),
         "events": snapshot.log_size, "secrets": secrets, "erased": erased, "fedId": fed,
     });
+
     let erased = (erased > 0).then(|| format!("{} of them, as a second cloud confirms", grouped(erased)));
     let fields = vec![
-        ("VERIFIED", format!("the events stored on {cloud} match every snapshot up to {}", snapshot.number)),
-        ("events", size),
-        ("secrets", format!("{} of them, which {cloud} rehashed itself because they never leave it", grouped(secrets))),
+        ("VERIFIED", format!("the events stored on {names} match every snapshot up to {}", snapshot.number)),
+        ("events", grouped(snapshot.log_size)),
+        ("secrets", format!("{} of them, which each cloud rehashed itself because they never leave it", grouped(secrets))),
         ("erased", erased.unwrap_or_default()),
         ("digest", snapshot.digest().to_string()),
         ("federation", fed.to_string()),
     ];
-    Ok((fields, value))
+    (fields, value)
+}
+
+/// Snapshot `number`, or else the latest one that any cloud can prove, and the clouds that have answered.
+async fn certified_snapshot(
+    Cluster { globals, client, .. }: &Cluster<'_>,
+    trust: &TrustBundle,
+    number: Option<u64>,
+) -> Result<(Snapshot, Vec<CloudId>), Failure> {
+    let quick = client.with_patience(Patience::once(ASK_OTHERS));
+    let ask = async |cloud: &CloudId| Some((latest_number(&quick.only(cloud)).await.ok()?, cloud.clone()));
+    let claims = join_all(client.clouds().iter().map(|cloud| ask(&cloud.name))).await;
+    let (claimed, answering): (Vec<_>, Vec<_>) = claims.into_iter().flatten().unzip();
+
+    let numbers = match number {
+        Some(number) => vec![number],
+        None if claimed.is_empty() => vec![latest_number(&globals.one_cloud(client)).await?],
+        None => claimed,
+    };
+    Ok((highest_certified(client, trust, numbers).await?, answering))
 }
 
 /// Has `read` walk the log of the cloud in `--cloud`, or else of one cloud after another until that succeeds. The walk ends at snapshot
@@ -77,20 +119,11 @@ pub async fn walk_a_cloud<T>(
     mut read: impl AsyncFnMut(Walk<'_>) -> Result<T, Failure>,
 ) -> Result<(T, Vec<String>), Failure> {
     let Cluster { globals, client, .. } = cluster;
-    let quick = client.with_patience(Patience::once(ASK_OTHERS));
+    let (snapshot, answering) = certified_snapshot(cluster, trust, number).await?;
     let mut clouds = Vec::from_iter(client.clouds().iter().map(|cloud| &cloud.name));
-    let ask = async |cloud: &CloudId| Some((latest_number(&quick.only(cloud)).await.ok()?, cloud.clone()));
-    let claims = Vec::from_iter(join_all(clouds.iter().map(|cloud| ask(cloud))).await.into_iter().flatten());
-    let numbers = match number {
-        Some(number) => vec![number],
-        None if claims.is_empty() => vec![latest_number(&globals.one_cloud(client)).await?],
-        None => claims.iter().map(|claim| claim.0).collect(),
-    };
-    let snapshot = highest_certified(client, trust, numbers).await?;
     clouds.retain(|cloud| globals.cloud.as_ref().is_none_or(|only| only == *cloud));
-    clouds.sort_by_key(|cloud| (claims.iter().all(|claim| claim.1 != **cloud), *cloud != client.preferred()));
+    clouds.sort_by_key(|cloud| (!answering.contains(cloud), *cloud != client.preferred()));
     let mut failures = Vec::<(&CloudId, Failure)>::new();
-    let told = |(cloud, failure): &(&CloudId, Failure)| format!("cloud {cloud}: {}", failure.message);
     for cloud in clouds {
         match async { read(Walk::start(cluster, cloud, &snapshot).await?).await }.await {
             Ok(value) => {

@@ -33,7 +33,7 @@ use tercet_core::ids::{CloudId, FedId};
 
 A bundle alone does not show a rewrite of the log. Keep one, and pass it as --since from then on.
 
-Exit codes: 0 verified (also a proof of omission); 3 refused, damaged or rewritten, with the reason; 2 a file cannot be read; \
+Exit codes: 0 verified; 3 refused, damaged, rewritten or a proof of omission, with the reason; 2 a file cannot be read; \
 4 too few clouds answer.")]
 pub struct Verify {
     /// A bundle; - reads stdin. Checking it needs no cluster and no network. With --since or --full, the log must extend it too
@@ -48,7 +48,7 @@ pub struct Verify {
     /// Check --since against this saved proof, without a cluster
     #[arg(long, value_name = "FILE", requires = "since", conflicts_with_all = ["full", "save_proof"])]
     proof: Option<PathBuf>,
-    /// Rehash all events that one cloud stores against the snapshots (administrators only)
+    /// Rehash all events that each cloud stores, or the one in --cloud, against the snapshots (administrators only)
     #[arg(long)]
     full: bool,
     /// The trust bundle: the cluster's public keys [default: the context's]
@@ -76,6 +76,7 @@ pub async fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
     }
     let (kept, bundle) = read_kept(command, &trust)?;
     command.payload.check(bundle.as_ref().and_then(|bundle| content_of(&bundle.subject)))?;
+    let is_omission = bundle.as_ref().is_some_and(|bundle| matches!(bundle.subject, Proven::Omission { .. }));
     let mut parts = Vec::new();
     match bundle {
         Some(bundle) => parts.push(("bundle", describe_bundle(&bundle, &command.demands.check(&bundle).await?))),
@@ -95,7 +96,11 @@ pub async fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
     if let Some(cluster) = cluster.as_ref().filter(|_| command.full) {
         parts.push(("full", full::run(cluster, &trust, &kept).await?));
     }
-    print(globals, parts)
+    print(globals, parts)?;
+    match is_omission {
+        true => Err(Failure::new(REFUSED, "the file is genuine, and proves that the event was left out of the audit log")),
+        false => Ok(()),
+    }
 }
 
 /// Verifies a bundle with its receipts, and prints what it proves unless `admit` refuses that.
@@ -105,10 +110,11 @@ pub fn check(
     trust: &TrustBundle,
     authorities: &Authorities,
     admit: impl FnOnce(&Proven) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+) -> Result<Proven, Failure> {
     let bundle = open(bytes, trust).map_err(refuse)?;
     admit(&bundle.subject)?;
-    print(globals, vec![("bundle", describe_bundle(&bundle, &receipts::offline(&bundle, authorities)?))])
+    print(globals, vec![("bundle", describe_bundle(&bundle, &receipts::offline(&bundle, authorities)?))])?;
+    Ok(bundle.subject)
 }
 
 /// The event that a bundle is about.
@@ -204,14 +210,14 @@ fn describe(subject: &Proven) -> Shown {
     match subject {
         Proven::Event { event, position } => {
             let (fields, mut value) =
-                describe_event("event", format!("the event is in the audit log, at position {position}"), event);
+                describe_event("event", ("VERIFIED", format!("the event is in the audit log, at position {position}")), event);
             value["position"] = json!(position);
             (fields, value)
         }
         Proven::Omission { event, cuts: [first, last] } => {
             let cuts = if first == last { format!("cut {first}") } else { format!("cuts {first} to {last}") };
             let verdict = format!("proof of OMISSION: the clouds confirmed this event, but left it out of {cuts}");
-            let (fields, mut value) = describe_event("omission", verdict, event);
+            let (fields, mut value) = describe_event("omission", ("OMITTED", verdict), event);
             value["cuts"] = json!([first, last]);
             (fields, value)
         }
@@ -234,10 +240,10 @@ fn describe(subject: &Proven) -> Shown {
     }
 }
 
-fn describe_event(kind: &str, verdict: String, event: &certificate::Verified) -> Shown {
+fn describe_event(kind: &str, verdict: (&'static str, String), event: &certificate::Verified) -> Shown {
     let content = &event.content;
     let mut fields = vec![
-        ("VERIFIED", verdict),
+        verdict,
         ("tenant", content.tenant.to_string()),
         ("event id", content.key.id().to_owned()),
         ("source", content.key.source().to_owned()),

@@ -56,7 +56,7 @@ pub async fn run(globals: &Globals, command: Decide) -> Result<(), Failure> {
     let receipt = client.one_cloud(&route).submit(&signer, &draft).await?;
     let event = (signer.tenant(), &draft.key, draft.content(signer.tenant())?.hash());
     let submit = async |cloud: tercet::OneCloud| cloud.submit(&signer, &draft).await;
-    let level = super::reach(client, event, submit, (Wait::Final, limit), true).await?;
+    let level = super::reach(client, event, submit, (Until::Level(Wait::Final), limit), true).await?;
     if globals.is_json() {
         let shown = |receipt| json!({ "contentHash": decision.content, "why": decision.why, "decision": Receipt { level, ..receipt } });
         globals.show(receipt.map(shown), ToString::to_string)?;

@@ -53,13 +53,13 @@ pub fn show(globals: &Globals, verified: &VerifiedExport, trust: &TrustBundle) -
         return output::json(&with_json(shown, content));
     }
     let outcome = match level {
-        Some(level) => format!("confirmed by its confirmers, and {}", output::level(level)),
-        None => "REJECTED by its confirmers".into(),
+        Some(level) => ("VERIFIED", format!("the event was confirmed by its confirmers, and {}", output::level(level))),
+        None => ("REJECTED", "the event was rejected by its confirmers".into()),
     };
     let ignored =
         (verified.ignored > 0).then(|| format!("{} by other keys", plural(verified.ignored as u64, "decision")));
     let mut fields = vec![
-        ("VERIFIED", format!("the event was {outcome}")),
+        outcome,
         ("tenant", content.tenant.to_string()),
         ("event id", content.key.id().to_owned()),
         ("source", content.key.source().to_owned()),

@@ -6,6 +6,7 @@ use super::lookup::{self, SubjectArgs};
 use clap::Args;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
+use std::collections::BTreeSet;
 use tercet::client::Route;
 use tercet::lookup::Outcome;
 use tercet::terminal::grouped;
@@ -42,6 +43,9 @@ pub struct Erase {
     source: String,
     #[command(flatten)]
     of: SubjectArgs,
+    /// Erase it although a correction stays, which goes on naming its ID
+    #[arg(long)]
+    keep_corrections: bool,
     #[command(flatten)]
     tenant: TenantArgs,
     #[command(flatten)]
@@ -60,13 +64,16 @@ pub async fn run(globals: &Globals, command: &Erase) -> Result<(), Failure> {
     let (tags, exposed) = match &key {
         Some(key) => {
             let (tag, event) = unordered(&cluster, &tenant, key).await?;
+            if tag.is_some() && !command.keep_corrections {
+                expect_no_corrections(corrections(&cluster, &tenant, key).await?.iter())?;
+            }
             if tag.is_some() && !globals.is_json() {
                 output::part(&format!("{}\n\n", globals.showing(event.map(|event| effects(&tenant, key, &event)))))?;
             }
             // The signature is erased with the event, so this must be read first.
             (Vec::from_iter(tag), erasure::warn_if_exposed(&cluster, &tenant, key).await)
         }
-        None => (of_subject(&cluster, &tenant, &command.of).await?, Vec::new()),
+        None => (of_subject(&cluster, &tenant, command).await?, Vec::new()),
     };
 
     let plan = async |tags: &[Tag]| cluster.plan(tags.iter().map(|tag| (erasure_id(&tenant, tag), json!({})))).await;
@@ -118,12 +125,35 @@ async fn unordered(
     Ok(((!is_ordered).then_some(tag), event))
 }
 
+async fn corrections(cluster: &Cluster<'_>, tenant: &TenantId, key: &EventKey) -> Result<Vec<EventKey>, Failure> {
+    let read = |cloud: OneCloud| async move {
+        Ok(cloud.event_with_confirmation(tenant, key).await?.map(|event| event.sequel.corrected_by))
+    };
+    Ok(cluster.client.quorum(&format!("the corrections of {key}"), read).await?.into_inner())
+}
+
+/// A correction names its original's ID, which may be personal data too. Once the original is gone, nothing leads to it.
+fn expect_no_corrections<'a>(staying: impl Iterator<Item = &'a EventKey>) -> Result<(), Failure> {
+    let staying = output::listed(staying, ", ");
+    if staying.is_empty() {
+        return Ok(());
+    }
+    let why = format!("nothing was erased, because these corrections would go on naming the ID: {staying}");
+    Err(Failure::new(REFUSED, format!("{why}. Erase them first, or pass --keep-corrections")))
+}
+
 /// Shows a subject's events, and returns the tags of those whose erasure is not ordered yet.
-async fn of_subject(cluster: &Cluster<'_>, tenant: &TenantId, of: &SubjectArgs) -> Result<Vec<Tag>, Failure> {
-    let (events, _) = of.find((&cluster.client, &Route::Any), tenant, usize::MAX).await?;
+async fn of_subject(cluster: &Cluster<'_>, tenant: &TenantId, command: &Erase) -> Result<Vec<Tag>, Failure> {
+    let (events, _) = command.of.find((&cluster.client, &Route::Any), tenant, usize::MAX).await?;
     if events.is_empty() {
         let why = "no event has this subject, so nothing was erased; a subject must match exactly, and an erased event has none";
         return Err(Failure::new(REFUSED, why));
+    }
+
+    if !command.keep_corrections {
+        let erased = BTreeSet::from_iter(events.iter().map(|it| (it.content.source.as_str(), it.content.id.as_str())));
+        let corrections = events.iter().flat_map(|event| &event.state.corrected_by);
+        expect_no_corrections(corrections.filter(|key| !erased.contains(&(key.source(), key.id()))))?;
     }
 
     let check = events.iter().map(async |event| {

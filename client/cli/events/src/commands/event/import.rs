@@ -10,22 +10,19 @@ use std::time::{Duration, Instant};
 use tercet::client::{Patience, Route};
 use tercet::import::{DEFAULT_BATCH, Ended, Options, Progress, Summary, import_naming_clouds};
 use tercet::terminal::grouped;
-use tercet::{Client, OneCloud};
 use tercet_api::unverified::ANSWERED_BY;
 use tercet_cli_kit::exit::{Failure, REFUSED, TIMED_OUT};
 use tercet_cli_kit::meters::warn_at_submission;
 use tercet_cli_kit::output;
 use tercet_cli_kit::progress::{bar, draw, open, reporter, with_resume_advice};
 use tercet_cli_kit::session::{DEFAULT_TIMEOUT, Globals, SignArgs};
-use tercet_cli_kit::wait::WaitArg;
-use tercet_core::ids::TenantId;
-use tercet_core::tenants::Confirm;
+use tercet_cli_kit::wait::SubmitWait;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   tercet event import events.ndjson
   tercet event import events.ndjson --wait sealed
-  tercet event import events.ndjson --wait final --timeout 10m -o json
+  tercet event import events.ndjson --timeout 10m -o json
   zcat events.ndjson.gz | tercet event import - --batch 500
 
 After an interruption, run the same command again: existing events are counted, not duplicated. Erased ones are rejected.
@@ -36,9 +33,8 @@ pub struct Import {
     /// CloudEvents in JSON: one per line, pretty-printed, or in an array; - means stdin
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Wait until every event reaches this level
-    #[arg(long, value_enum, value_name = "LEVEL")]
-    wait: Option<WaitArg>,
+    #[command(flatten)]
+    wait: SubmitWait,
     /// Number of events per signed batch, 1 to 1024
     #[arg(long, value_name = "N", default_value_t = DEFAULT_BATCH as u32, value_parser = clap::value_parser!(u32).range(1..=1024))]
     batch: u32,
@@ -55,7 +51,7 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
     let _ = client.one_cloud(&Route::Any).send(&tercet::http::Call::get(&["v1", "status"])).await?;
     let options = Options {
         batch: command.batch as usize,
-        wait: command.wait.map(Into::into),
+        until: command.wait.until(&client, signer.tenant()).await,
         timeout: globals.timeout,
         prefer: globals.cloud.clone(),
     };
@@ -72,17 +68,10 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
     if supersedes.load(Relaxed) {
         warn_at_submission(globals, &client, &command.sign.tenant.tenant(&context)?).await;
     }
-    if ended.timed_out && is_manual(&client, &command.sign.tenant.tenant(&context)?).await {
+    if ended.timed_out && client.is_manual(&command.sign.tenant.tenant(&context)?).await {
         globals.tell("note: this tenant's events become FINAL only when two clouds confirm them; see `tercet event review --help`");
     }
     finish(globals, &command, ended, &output::listed(clouds, ", "), begun.elapsed())
-}
-
-/// Whether a quorum says in time that the tenant's events wait for operators or confirmers.
-async fn is_manual(client: &Client, tenant: &TenantId) -> bool {
-    let read = |cloud: OneCloud| async move { Ok(cloud.tenant(tenant).await?.map(|it| it.confirm)) };
-    let confirm = client.with_patience(Patience::once(Duration::from_secs(2))).quorum("the tenant", read).await;
-    confirm.is_ok_and(|confirm| *confirm == Confirm::Manual)
 }
 
 /// Notices whether the input names a superseded event, without parsing it a second time.

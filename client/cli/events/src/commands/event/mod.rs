@@ -21,7 +21,7 @@ mod withdraw;
 use clap::{Args, Subcommand};
 use std::time::Duration;
 use tercet::confirmers::Verdict;
-use tercet::events::Wait;
+use tercet::events::{Until, Wait};
 use tercet::quarantine::Quarantine;
 use tercet::standing::Standing;
 use tercet::{Client, Error, OneCloud, Reply};
@@ -154,7 +154,7 @@ async fn reach<T>(
     client: &Client,
     (tenant, key, content): (&TenantId, &EventKey, Hash),
     submit: impl AsyncFn(OneCloud) -> Reply<T>,
-    wait: (Wait, Duration),
+    (until, limit): (Until, Duration),
     may_resend: bool,
 ) -> Result<Level, Failure> {
     let refusal = async {
@@ -165,10 +165,16 @@ async fn reach<T>(
             _ => std::future::pending().await,
         }
     };
+    let reached = async {
+        match until {
+            Until::Level(wait) => Ok(client.wait_for_quorum(tenant, key, Some(&content), (wait, limit)).await?.0),
+            Until::Accepted | Until::Stored => client.wait_until_stored((tenant, key, &content), limit).await,
+        }
+    };
     tokio::select! {
         error = refusal, if may_resend => Err(error.into()),
-        reached = client.wait_for_quorum(tenant, key, Some(&content), wait) => match reached {
-            Ok((level, _)) => Ok(*level),
+        reached = reached => match reached {
+            Ok(level) => Ok(*level),
             Err(error) => {
                 let why = format!("one cloud accepted the event, but its level is not confirmed: {error}");
                 Err(Failure::new(TIMED_OUT, why).with_key(key))

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tercet::OneCloud;
 use tercet::client::Route;
 use tercet::events::level_name;
-use tercet::events::{BatchItem, Draft, Payload, Receipt, Wait};
+use tercet::events::{BatchItem, Draft, Payload, Receipt, Until, Wait};
 use tercet::import::Prepared;
 use tercet::standing::{correction_warning, original_levels};
 use tercet_cli_kit::exit::Failure;
@@ -16,7 +16,7 @@ use tercet_cli_kit::meters::warn_at_submission;
 use tercet_cli_kit::output;
 use tercet_cli_kit::session::{DEFAULT_TIMEOUT, DEFAULT_WAIT, Globals, SignArgs, read_file};
 use tercet_cli_kit::stdin;
-use tercet_cli_kit::wait::WaitArg;
+use tercet_cli_kit::wait::SubmitWait;
 use tercet_core::canonical::canonicalise;
 use tercet_core::cloudevents::{is_json, to_structured};
 use tercet_core::content::Content;
@@ -68,9 +68,8 @@ pub struct Submit {
     /// The deadline, in RFC 3339, after which operators and confirmers can only reject the event
     #[arg(long, value_name = "TIME", requires = "kind")]
     expires: Option<String>,
-    /// Wait until the event reaches this level
-    #[arg(long, value_enum, value_name = "LEVEL")]
-    wait: Option<WaitArg>,
+    #[command(flatten)]
+    wait: SubmitWait,
     /// Submit only to this cloud, without failover
     #[arg(long, value_name = "CLOUD")]
     at: Option<CloudId>,
@@ -101,7 +100,8 @@ pub async fn run(globals: &Globals, command: Submit) -> Result<(), Failure> {
         Ok(accepted.receipt)
     };
 
-    let receipt = submit(client.one_cloud(&route)).await.map_err(|error| not_accepted(error.into(), &draft))?;
+    let (receipt, until) = tokio::join!(submit(client.one_cloud(&route)), command.wait.until(&client, tenant));
+    let receipt = receipt.map_err(|error| not_accepted(error.into(), &draft))?;
     let mut original_level = None;
     if let Some(original) = &draft.supersedes {
         warn_at_submission(globals, &client, tenant).await;
@@ -112,32 +112,24 @@ pub async fn run(globals: &Globals, command: Submit) -> Result<(), Failure> {
             .for_each(|it| globals.warn(it));
     }
 
-    let (cloud, said) =
-        (receipt.cloud().clone(), receipt.as_ref().believe("QUARANTINED is checked with a quorum").level);
-    let (wait, limit) = match command.wait {
-        Some(wait) => (wait.into(), DEFAULT_WAIT),
-        None if said == Level::Quarantined => (Wait::Final, QUARANTINE_CHECK),
-        None => {
-            globals.show(receipt.map(|receipt| Shown { receipt, original_level }), draw)?;
-            if said == Level::Pending {
-                globals.tell(&format!(
-                    "PENDING promises one copy, at {cloud}; add `--wait final` to wait until two clouds have voted for it"
-                ));
-            }
-            return Ok(());
-        }
+    let said = receipt.as_ref().believe("QUARANTINED is checked with a quorum").level;
+    let (awaited, limit) = match until {
+        Until::Accepted if said == Level::Quarantined => (Until::Stored, QUARANTINE_CHECK),
+        Until::Accepted => return globals.show(receipt.map(|receipt| Shown { receipt, original_level }), draw),
+        until => (until, DEFAULT_WAIT),
     };
-    let limit = globals.timeout.unwrap_or(limit);
-    let reached =
-        super::reach(&client, (tenant, &draft.key, content.get()), submit, (wait, limit), command.at.is_none()).await;
-    let level = *reached.as_ref().unwrap_or(if command.wait.is_some() { &Level::Pending } else { &said });
+
+    let (event, limit) = ((tenant, &draft.key, content.get()), globals.timeout.unwrap_or(limit));
+    let reached = super::reach(&client, event, submit, (awaited, limit), command.at.is_none()).await;
+    let level = *reached.as_ref().unwrap_or(&Level::Pending);
     globals.show(receipt.map(|receipt| Shown { receipt: Receipt { level, ..receipt }, original_level }), draw)?;
-    match reached? {
-        level if wait.is_met_by(level) || (command.wait.is_none() && level == Level::Pending) => Ok(()),
-        level => {
-            Err(super::missed(globals, &client, (&command.sign.tenant, signer.tenant(), &draft.key), wait, level).await)
-        }
-    }
+
+    let wait = match (awaited, reached?) {
+        (Until::Level(wait), level) if !wait.is_met_by(level) => wait,
+        (_, Level::Quarantined) => Wait::Final,
+        _ => return Ok(()),
+    };
+    Err(super::missed(globals, &client, (&command.sign.tenant, tenant, &draft.key), wait, level).await)
 }
 
 fn not_accepted(failure: Failure, draft: &Draft) -> Failure {

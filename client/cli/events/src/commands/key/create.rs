@@ -51,6 +51,8 @@ pub fn run(globals: &Globals, Create { file, public_key, command }: Create) -> R
         }
     }
 
+    tercet_keys::git::exclude(&file)
+        .map_err(|error| Failure::usage(format!("cannot keep {} out of git: {error}", file.display())))?;
     match wanted {
         None => drop(read_or_make_key(&file)?),
         Some(key) => {

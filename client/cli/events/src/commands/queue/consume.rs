@@ -1,14 +1,12 @@
 //! `tercet queue consume`: prints messages, or runs a command for each one while it holds the lease.
 
-use super::Named;
 use super::peek::payload_line;
+use super::{Named, pipe};
 use clap::Args;
 use futures::future::try_join_all;
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde::Serialize;
 use std::cell::Cell;
 use std::ffi::OsString;
-use std::os::fd::AsFd;
 use std::time::Duration;
 use tercet::leases::boottime;
 use tercet::queues::{Guarantee, Message, Queue, Received, Stage, payload};
@@ -29,6 +27,9 @@ const POLL: Duration = Duration::from_secs(1);
 const MAX_RETRY: Duration = Duration::from_secs(300);
 /// The time between SIGTERM and SIGKILL for a command whose lease was lost.
 const STOP_GRACE: Duration = Duration::from_secs(1);
+/// The pauses between looks at a pipe. No event tells that it has become empty.
+const MIN_PIPE_PAUSE: Duration = Duration::from_millis(1);
+const MAX_PIPE_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -38,7 +39,7 @@ const STOP_GRACE: Duration = Duration::from_secs(1);
   tercet queue consume shop/prices --cloud aws --idle 2s --batch 256
 
 A message is acknowledged when it has been printed, or when its command exits with 0. Otherwise it is given back.
-Output that a pipe accepted counts as printed even if nobody reads it, so use --count or `queue peek` instead of `| head`.
+In a pipe it counts as printed once the reader has read it, except with --batch.
 The command reads the payload on stdin. Its environment has TERCET_QUEUE, TERCET_MESSAGE_ID, TERCET_DELIVERY,
 TERCET_FENCING_TOKEN, TERCET_CONTENT_TYPE and TERCET_GROUP. The lease is extended while the command runs.
 The command and all its child processes are killed if the lease is lost or this process dies. Processes that it leaves
@@ -107,14 +108,6 @@ fn failed(error: impl ToString) -> Failure {
     Failure::new(OTHER, error.to_string())
 }
 
-/// Whether the reader of stdout has closed the pipe. Then nothing can be printed, and every command that prints would
-/// fail.
-fn reader_is_gone() -> bool {
-    let stdout = std::io::stdout();
-    let mut asked = [PollFd::new(stdout.as_fd(), PollFlags::empty())];
-    poll(&mut asked, PollTimeout::ZERO).is_ok() && asked[0].revents().is_some_and(|it| it.contains(PollFlags::POLLERR))
-}
-
 /// Decides whether the consumer continues after an error. It continues after an outage or an expired lease, because the
 /// message is redelivered.
 fn go_on(about: &str, error: Error) -> Result<(), Failure> {
@@ -141,7 +134,7 @@ fn unsettled(about: &str, error: Error) -> Result<(), Failure> {
 impl Consumer<'_> {
     async fn work(&self) -> Result<(), Failure> {
         let (idle, mut since) = (self.asked.idle.unwrap_or(Duration::MAX), Instant::now());
-        while self.left.get() > 0 && !self.is_stopping.get() && !reader_is_gone() {
+        while self.left.get() > 0 && !self.is_stopping.get() && !pipe::reader_is_gone() {
             let max = self.left.get().min(self.asked.batch);
             self.left.update(|left| left - max);
             let wait = POLL.min(idle.saturating_sub(since.elapsed()));
@@ -179,7 +172,7 @@ impl Consumer<'_> {
             self.globals.showing(Unverified::new(cloud, String::new()));
         }
         let handled = if self.asked.command.is_empty() {
-            self.print(messages, cloud).await
+            self.print(messages, cloud, asked_at).await
         } else {
             self.run(&messages[0], asked_at).await
         };
@@ -190,7 +183,7 @@ impl Consumer<'_> {
         handled
     }
 
-    async fn print(&self, messages: &[Message], cloud: &CloudId) -> Result<(), Failure> {
+    async fn print(&self, messages: &[Message], cloud: &CloudId, leased_at: Duration) -> Result<(), Failure> {
         #[derive(Serialize)]
         #[serde(rename_all = "camelCase")]
         struct Line<'a> {
@@ -203,6 +196,10 @@ impl Consumer<'_> {
             false => format!("{}\t{}\n", escape(&message.id), payload_line(message)),
         };
         output::print(&messages.iter().map(line).collect::<String>())?;
+        if self.asked.batch == 1 && !self.is_read(&messages[0], leased_at).await {
+            return self.queue.give_back(&messages[0], Duration::ZERO).await.or_else(|it| unsettled(&messages[0].id, it));
+        }
+
         match self.queue.acknowledge_all(messages).await {
             Ok(refused) => refused.values().take(1).for_each(|why| {
                 tell!("{} messages were not acknowledged and may be delivered again: {why}", refused.len())
@@ -210,6 +207,32 @@ impl Consumer<'_> {
             Err(error) => unsettled("the acknowledgement failed, so these messages may be delivered again", error)?,
         }
         Ok(())
+    }
+
+    /// Keeps a printed message leased until stdout's reader has taken it. It is false if the reader or the lease ends first.
+    async fn is_read(&self, message: &Message, mut leased_at: Duration) -> bool {
+        let read = async {
+            let mut pause = MIN_PIPE_PAUSE;
+            while pipe::has_unread_output() {
+                if pipe::reader_is_gone() || self.is_stopping.get() {
+                    return !pipe::has_unread_output();
+                }
+                sleep(pause).await;
+                pause = (2 * pause).min(MAX_PIPE_PAUSE);
+            }
+            true
+        };
+        let lease_lost = async {
+            while let Ok(at) = self.renew(message, leased_at).await {
+                leased_at = at;
+            }
+        };
+
+        tokio::select! {
+            biased;
+            is_read = read => is_read,
+            () = lease_lost => false,
+        }
     }
 
     /// Runs the command for a message whose lease began no earlier than `leased_at`, and settles the message.

@@ -2,6 +2,7 @@
 
 mod consume;
 mod peek;
+mod pipe;
 mod publish;
 mod stats;
 mod tidy;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tercet::Unverified;
 use tercet::import::{BadLine, Lines};
-use tercet::queues::{MAX_BATCH, NewMessage, Outgoing, Publishing, Queue};
+use tercet::queues::{Guarantee, MAX_BATCH, NewMessage, Outgoing, Publishing, Queue};
 use tercet::terminal::grouped;
 use tercet_cli_kit::exit::{Failure, REFUSED, TIMED_OUT};
 use tercet_cli_kit::output::{self, listed};
@@ -31,11 +31,9 @@ const MAX_FILE_BYTES: u64 = 2 << 20;
   tercet queue publish shop/jobs '{\"resize\": \"cat.png\"}'
   tercet queue publish shop/jobs '{\"ship\": 17}' --id ship-17 --after pay-17
   tercet queue publish shop/jobs --file scan.pdf --content-type application/pdf
-  tercet queue publish shop/jobs --file signed.json --content-type application/octet-stream
   tercet queue publish shop/jobs --messages jobs.ndjson
 
-A JSON payload is stored in canonical form (RFC 8785): keys are sorted, and whitespace, numbers and escapes are rewritten.
-To deliver exact bytes, such as a signed webhook body, pass a --content-type that is not JSON.
+A payload keeps its bytes, except that a global-quorum queue stores JSON in canonical form (RFC 8785).
 Messages are deduplicated by id, so it is safe to run this again if they have ids.
 Each line of --messages is a CloudEvent, or {\"id\": \"a\", \"payload\": 5, \"after\": [\"b\"], \"group\": \"c\"}.")]
 #[command(group = clap::ArgGroup::new("what").required(true))]
@@ -60,7 +58,7 @@ pub struct Publish {
     /// The payload's media type [default: JSON if it starts with { or [, otherwise text or bytes]
     #[arg(long, value_name = "TYPE")]
     content_type: Option<String>,
-    /// Deliver it only after these messages are done
+    /// Deliver it only after these messages are acknowledged
     #[arg(long, value_name = "ID", value_delimiter = ',')]
     after: Vec<String>,
     /// FIFO group: its messages are delivered in order, one at a time
@@ -123,6 +121,18 @@ impl Publish {
                 .as_bytes(),
             false => &bytes,
         };
+
+        // A file may be signed, so it is rewritten only on request.
+        let is_rewritten = queue.guarantee() == Guarantee::GlobalQuorum
+            && is_json(content_type)
+            && canonical::canonicalise(bytes).is_ok_and(|json| json != bytes);
+        if is_rewritten && self.file.is_some() && self.content_type.is_none() {
+            return Err(Failure::usage(
+                "a global-quorum queue would rewrite this JSON into canonical form; pass --content-type application/json to accept \
+                 that, or --content-type application/octet-stream to keep its bytes",
+            ));
+        }
+
         let message = NewMessage {
             id: self.id.clone(),
             content_type: Some(content_type.to_owned()),

@@ -5,7 +5,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet::client::Route;
-use tercet::events::Wait;
+use tercet::events::{Until, Wait};
 use tercet::import::{BadLine, Ended, Options, import};
 use tercet_cli_kit::exit::{Failure, OTHER, REFUSED, TIMED_OUT};
 use tercet_cli_kit::session::{DEFAULT_WAIT, Globals, SignArgs};
@@ -49,7 +49,7 @@ impl RecordArgs {
         let why = |error| Failure::new(OTHER, format!("cannot open a pipe: {error}"));
         let (input, lines) = std::io::pipe().map_err(why)?;
         let lines = pipe::Sender::from_owned_fd(OwnedFd::from(lines)).map_err(why)?;
-        let options = Options { batch, wait: Some(Wait::Final), timeout: None, prefer: globals.cloud.clone() };
+        let options = Options { batch, until: Until::Level(Wait::Final), timeout: None, prefer: globals.cloud.clone() };
         let first = std::sync::Once::new();
         let tell = move |bad: &BadLine| first.call_once(|| tercet::tell!("a finding was refused: {}", bad.why));
         Ok(Some(Recorder {

@@ -25,11 +25,11 @@ const TELL: Duration = Duration::from_secs(10);
   tercet drill region-failover --report drill.html
   tercet drill region-failover --requests 100000 --seed 7 --ports free -o json
   tercet drill region-failover --record
-  tercet drill region-failover --quorum 1 --check
+  tercet drill region-failover --quorum 1
 
 Starts two fronts, two hubs, three providers and an auditor on 127.0.0.1, and kills the front and the hub of region A partway through.
 The same seed gives the same counts. Only --record needs a cluster; --timeout limits the wait for it.
-The report ends with a verdict. The exit code is 0 if the drill ran to its end, even if the verdict is FAIL, unless you pass --check.")]
+The report ends with a verdict: PASS (exit code 0) or FAIL (exit code 1).")]
 pub struct RegionFailover {
     /// How many requests to send
     #[arg(long, value_name = "N", default_value_t = 750, value_parser = clap::value_parser!(u64).range(1..=MAX_REQUESTS))]
@@ -49,9 +49,6 @@ pub struct RegionFailover {
     /// Write an HTML page with a chart of the run
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
-    /// Exit with 1 if the verdict is FAIL
-    #[arg(long)]
-    check: bool,
     #[command(flatten)]
     history: HistoryArgs,
     #[command(flatten)]
@@ -101,7 +98,7 @@ pub async fn run(globals: &Globals, command: &RegionFailover) -> Result<(), Fail
     };
     recorded.and(written).and(shown)?;
     match report.verdict() {
-        verdict if command.check && !verdict.passed => {
+        verdict if !verdict.passed => {
             Err(Failure::new(OTHER, format!("the drill failed: {}", verdict.reason)))
         }
         _ => Ok(()),

@@ -41,8 +41,8 @@ const EXTRA_BYTES: u64 = 64 << 20;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  tercet backup create tercet.backup
-  tercet backup create aws.backup --cloud aws --passphrase-file backup.passphrase
+  tercet backup create tercet.backup --passphrase-file backup.passphrase
+  tercet backup create - --cloud aws --plain | age -r \"$RECIPIENT\" > aws.backup.age
   tercet backup create nightly.backup.age --policy nightly --every-cloud
 
 The cloud keeps serving meanwhile. One backup of any cloud can restore the whole cluster, with `tercetd renew --cloud NAME --from-backup FILE`. You also
@@ -64,6 +64,9 @@ pub struct Create {
     /// Let the node encrypt the backup to the recipients of this backup-policy
     #[arg(long, value_name = "NAME", conflicts_with = "passphrase_file")]
     policy: Option<String>,
+    /// Do not encrypt the backup, although it holds every payload
+    #[arg(long, conflicts_with_all = ["passphrase_file", "policy"])]
+    plain: bool,
     /// Back up each cloud, into a folder with its name beside FILE. Two must succeed
     #[arg(long)]
     every_cloud: bool,
@@ -75,6 +78,11 @@ pub struct Create {
 }
 
 pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
+    if command.passphrase_file.is_none() && command.policy.is_none() && !command.plain {
+        let how = "pass --passphrase-file FILE or --policy NAME, or --plain if you encrypt it yourself";
+        return Err(Failure::usage(format!("a backup holds every payload, so it must be encrypted; {how}")));
+    }
+
     let passphrase = super::passphrase(command.passphrase_file.as_deref())?.map(Arc::new);
     let (context, client) = globals.asking()?;
     let fed_id = context.trust_bundle()?.genesis.fed_id();

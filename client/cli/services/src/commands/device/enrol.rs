@@ -152,6 +152,7 @@ fn pack(
     {
         let written = tercet_keys::git::create_ignored(out)
             .and_then(|()| std::fs::create_dir_all(out.join("agents")))
+            .and_then(|()| tercet_keys::git::exclude(&out.join(name)))
             .and_then(|()| files::create(&out.join(name), &bytes, Readers::Owner));
         written.map_err(|error| Failure::usage(format!("cannot write to {}: {error}", out.display())))?;
     }

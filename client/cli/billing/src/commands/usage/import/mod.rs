@@ -47,7 +47,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tercet::OneCloud;
 use tercet::client::Patience;
-use tercet::events::{MAX_LEVELS, Wait};
+use tercet::events::{MAX_LEVELS, Until, Wait};
 use tercet::import::{
     BadLine, DEFAULT_BATCH, IdConflict, Lines, Options, Prepared, Progress, Reuse, SeenIds,
     import_events_with_conflicts,
@@ -376,7 +376,7 @@ async fn send(
     let (globals, signer) = (cluster.globals, signer.clone());
     let options = Options {
         batch: DEFAULT_BATCH,
-        wait: Some(Wait::Final),
+        until: Until::Level(Wait::Final),
         timeout: globals.timeout,
         prefer: globals.cloud.clone(),
     };

@@ -1,7 +1,10 @@
-//! Warns when a service's `env`, which is public and permanent, seems to hold a credential.
+//! Finds credentials in a service's `env`, which is public and permanent.
 
-use crate::declared::plan::Step;
-use tercet_core::services::kind::SERVICE;
+use super::Edit;
+use crate::connection::client::Client;
+use serde_json::Value;
+use tercet_api::kinds::Spec;
+use tercet_api::objects::MAX_OBJECTS;
 
 /// A variable whose name ends in one of these usually holds a credential. `PASSWORD_FILE` and `TOKEN_TTL` do not.
 const ENDINGS: [&str; 13] = [
@@ -20,21 +23,32 @@ const ENDINGS: [&str; 13] = [
     "PRIVATE_KEY",
 ];
 
-/// One warning for each such entry of the services in a plan. None quotes a value.
-pub fn warn_about_env(steps: &[Step]) -> Vec<String> {
-    let mut warnings = Vec::new();
-    for step in steps.iter().filter(|step| step.id.kind == SERVICE) {
-        let env = step.after.as_ref().and_then(|spec| spec.get("env")?.as_array()).into_iter().flatten();
-        let entries = env.filter_map(|entry| entry.as_str()?.split_once('='));
-        for (name, _) in entries.filter(|(name, value)| is_credential(name, value)) {
-            warnings.push(format!(
-                "{}: {name} in env looks like a credential, and every viewer of the tenant can read env for ever; store it with \
-                 `tercet secret set` and name it in `secrets`",
-                step.id
-            ));
+impl Client {
+    /// One clause for each credential that this edit would publish. None quotes a value.
+    pub(super) async fn exposed_credentials(&self, edit: &Edit) -> Vec<String> {
+        let looks_secret = |entry: &&str| entry.split_once('=').is_some_and(|(name, value)| is_credential(name, value));
+        let mut added = Vec::from_iter(edit.after.iter().flat_map(env).filter(looks_secret));
+
+        // What an earlier version had is public already, so a rollback passes.
+        if !added.is_empty() && edit.before.is_some() {
+            let versions = self.agreed_history(&edit.id, MAX_OBJECTS).await;
+            let earlier = versions.iter().flat_map(|all| all.iter()).filter_map(|it| it.spec.as_ref()?.as_object());
+            let public = Vec::from_iter(earlier.flat_map(env));
+            added.retain(|entry| !public.contains(entry));
         }
+
+        let clause = |(name, _)| {
+            format!(
+                "{name} in env looks like a credential, and every viewer of the tenant can read env for ever; store it with \
+                 `tercet secret set` and name it in `secrets`"
+            )
+        };
+        added.into_iter().filter_map(|entry| entry.split_once('=')).map(clause).collect()
     }
-    warnings
+}
+
+fn env(spec: &Spec) -> impl Iterator<Item = &str> {
+    spec.get("env").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str)
 }
 
 fn is_credential(name: &str, value: &str) -> bool {
