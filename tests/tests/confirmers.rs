@@ -58,7 +58,7 @@ fn two_parties_decide_and_an_outsider_checks_who() {
     };
     assert_eq!(level(answer(&confirmers[2], "confirm", "yes", "gcp")).as_deref(), Some("FINAL"));
     assert_eq!(level(answer(&confirmers[0], "reject", "no", "aws")).as_deref(), Some("PENDING"));
-    assert_eq!(level(answer(&confirmers[2], "reject", "no", "gcp")).as_deref(), Some("QUARANTINED"));
+    assert_eq!(level(answer(&confirmers[2], "reject", "no", "gcp")).as_deref(), Some("rejected"));
 
     let (file, trust) = (cluster.scratch().join("export"), cluster.data_dir().join("trust.json"));
     let (file, trust) = (file.to_str().unwrap(), trust.to_str().unwrap());

@@ -60,6 +60,10 @@ fn a_withdrawn_or_overdue_event_can_only_be_rejected() {
     pay(&shop, "overdue", "ann", &["--expires", "2026-01-01T00:00:00Z"]);
     pay(&shop, "in-time", "ann", &["--expires", "2099-01-01T00:00:00Z"]);
     says(try_pay(&shop, "vague", "ann", &["--expires", "tomorrow"]), 3, "expirytime");
+    let misspelt = json!({ "specversion": "1.0", "source": "/shop", "type": "pay", "id": "m", "expires": "2026-01-01T00:00:00Z" });
+    let file = cluster.scratch().join("misspelt.json");
+    std::fs::write(&file, misspelt.to_string()).unwrap();
+    says(shop.run(&["event", "import", file.to_str().unwrap()]), 3, "sets no deadline");
 
     // One confirmation was there first, and can be repeated.
     on(aws, "confirm", "withdrawn", &[]).ok();
@@ -157,7 +161,7 @@ fn support_lists_a_subject_and_an_erasure_of_it_reaches_the_consumer() {
     assert_eq!(json!(list("ann", &[])), json!([["no", "rejected"], ["open", "waiting"], ["yes", "confirmed"]]));
     assert_eq!(json!(list("ann", &["--since", "2027-01-02", "--before", "2027-01-03"])), json!([["open", "waiting"]]));
     assert_eq!((list("ann", &["--limit", "2"]).len(), list("Ann", &[]).len()), (2, 0));
-    says(shop.run(&["event", "list", "--subject", "ann", "--tenant", "default"]), 3, "default");
+    says(shop.run(&["event", "list", "--subject", "ann", "--tenant", "default"]), 3, "lacks the viewer right");
 
     // Only a reader that asks gets a rejection, and gets it once although all three have rejected.
     assert_eq!(outcomes(&feed(&shop, &[])), ["other null", "yes null"]);
@@ -193,16 +197,29 @@ fn a_tenant_that_turns_its_index_on_finds_its_earlier_events() {
     let line = |n| json!({ "specversion": "1.0", "id": format!("e-{n}"), "source": "/s", "type": "t", "subject": format!("c-{}", n % 2) });
     std::fs::write(&file, String::from_iter((0..2_400).map(|n| format!("{}\n", line(n))))).unwrap();
     cli.run(&["event", "import", file.to_str().unwrap()]).ok();
-    says(cli.run(&["event", "list", "--subject", "c-1"]), 3, r#"[index."default/subject"]"#);
+    says(cli.run(&["event", "list", "--subject", "c-1"]), 3, r#"index = [{ name = "default/subject" }]"#);
 
     let index = cluster.scratch().join("index.toml");
-    std::fs::write(&index, "[index.\"default/subject\"]\n").unwrap();
+    std::fs::write(&index, r#"index = [{ name = "default/subject" }]"#).unwrap();
     cli.run(&["apply", "-f", index.to_str().unwrap()]).ok();
     try_pay(&cli, "later", "c-1", &["--wait", "final"]).ok();
     let all = cli.json(&["event", "list", "--subject", "c-1", "--all"]);
     let ids =
         std::collections::BTreeSet::from_iter(all["events"].as_array().unwrap().iter().map(|it| it["id"].to_string()));
     assert_eq!(ids.len(), 1_201);
+
+    // Events without a time are told apart within their minute.
+    ["first", "second", "third"].iter().for_each(|id| _ = try_pay(&cli, id, "eve", &["--wait", "sealed"]).ok());
+    let list = |more: &[&str]| cli.json(&[&["event", "list", "--subject", "eve"], more].concat())["events"].take();
+    let ids = |more: &[&str]| json!(Vec::from_iter(list(more).as_array().unwrap().iter().map(|it| it["id"].clone())));
+    let second = list(&[])[1]["createdAt"].as_str().unwrap().to_owned();
+    assert_eq!([ids(&["--limit", "1"]), ids(&["--before", &second])], [json!(["first"]), json!(["first"])]);
+    assert_eq!(ids(&["--since", &second]), json!(["second", "third"]));
+
+    // An original never looks current again.
+    try_pay(&cli, "fix", "eve", &["--supersedes", "first", "--wait", "sealed"]).ok();
+    on(&cli, "erase", "fix", &[]).ok();
+    assert_eq!(list(&[])[0]["hasErasedCorrection"], true);
 }
 
 #[test]

@@ -153,7 +153,7 @@ fn the_payout_service_in_node_runs_as_typed() {
         return;
     }
     let expected = [
-        "p-1 is confirmed\np-2 was rejected: above 1,000.00\np-3 was rejected: past its deadline",
+        "p-1 is confirmed\np-2 was rejected: not within 0 to 1,000.00\np-3 was rejected: past its deadline",
         "p-1b is confirmed, and its original is FINAL",
         "p-1 9000 confirmed, corrected by p-1b\np-3 700 rejected\np-1b 8000 confirmed",
         "pay p-1 9000\n",

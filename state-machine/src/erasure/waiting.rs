@@ -69,8 +69,8 @@ pub enum Obstacle {
     #[error("it is a confirmer's decision, which is erased only with its event")]
     OfEvent,
     #[error(
-        "it is not FINAL, so the confirmers of all three clouds must decide it; `tercet event get` shows who has not, \
-         and they can use `tercet event reject`"
+        "it is not FINAL, so the confirmers of all three clouds must decide it; `tercet event get` with its id shows \
+         who has not, and they can reject it by that id"
     )]
     Undecided,
 }

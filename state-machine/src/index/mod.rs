@@ -7,7 +7,7 @@ mod corrections;
 mod subjects;
 
 pub use corrections::{Correction, EXPIRY_TIME, Obsolete, corrections, obsolete, original_of, withdrawal_of};
-pub use subjects::{INDEX, IndexSpec, Place, Term, find, index_id, time_of};
+pub use subjects::{INDEX, IndexSpec, Place, Term, find, index_id, minute_of, stated_time, time_of};
 
 use crate::base::declared::ObjectId;
 use crate::base::ids::{Tag, TenantId};

@@ -95,9 +95,16 @@ impl Place {
 
 /// The time by which an event is indexed: its `time`, or else the minute in which a cloud accepted it. Two clouds may have
 /// accepted it at once, and must still agree on its place.
-pub fn time_of(Body { content, envelope, .. }: &Body) -> WallMillis {
-    let stated = content.attribute("time").and_then(WallMillis::from_rfc3339);
-    stated.unwrap_or(WallMillis(envelope.created_at.0 / MINUTE_MS * MINUTE_MS))
+pub fn time_of(body: &Body) -> WallMillis {
+    stated_time(body).unwrap_or(minute_of(body.envelope.created_at))
+}
+
+pub fn stated_time(body: &Body) -> Option<WallMillis> {
+    body.content.attribute("time").and_then(WallMillis::from_rfc3339)
+}
+
+pub fn minute_of(time: WallMillis) -> WallMillis {
+    WallMillis(time.0 / MINUTE_MS * MINUTE_MS)
 }
 
 fn keys(ledger: &Ledger, tag: &Tag, body: &Body) -> Vec<Vec<u8>> {

@@ -56,6 +56,9 @@ pub struct Sequel {
     /// Its corrections that are neither rejected nor erased.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub corrected_by: Vec<EventKey>,
+    /// A correction has replaced it, and was then erased.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_erased_correction: bool,
 }
 
 impl EventAnswer {

@@ -45,6 +45,8 @@ pub struct EventState {
     /// Its corrections that are neither rejected nor erased.
     #[cfg_attr(feature = "schemas", schema(value_type = Vec<Key>))]
     pub corrected_by: Vec<EventKey>,
+    /// Whether a correction has replaced it, and was then erased.
+    pub has_erased_correction: bool,
     /// Whether its submitter has asked for its rejection.
     pub withdrawn: bool,
 }

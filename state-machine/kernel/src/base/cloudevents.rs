@@ -55,7 +55,7 @@ pub enum EventError {
     #[error("{} must be {expected}, not {found}", shown(name))]
     WrongType { name: String, expected: &'static str, found: &'static str },
     /// The event has a field that Tercet's plain JSON form of events does not define.
-    #[error("{} is not a field of an event; remove it, or send it inside the payload", shown(.0))]
+    #[error("{} is not a field of an event; remove it, send it inside the payload, or make it an attribute of a CloudEvent", shown(.0))]
     UnknownField(String),
     /// The CloudEvent's `specversion` is not 1.0.
     #[error("specversion {} is not supported; send CloudEvents \"1.0\"", shown(.0))]

@@ -131,7 +131,7 @@ pub enum Proven {
 #[non_exhaustive]
 pub enum BundleError {
     /// The file does not begin like a bundle.
-    #[error("this is not a bundle; pass what `tercet audit export` wrote")]
+    #[error("this is not a bundle; pass what `tercet audit export` wrote for one event, or try `tercet verify`")]
     Unknown,
     /// The bundle's checksum does not match, so the file was changed or cut short.
     #[error("the bundle is damaged: it was changed in transit or cut short; copy it again, as a binary file")]

@@ -34,7 +34,7 @@ pub async fn by_subject(view: &View, tenant: &TenantId, subject: &str) -> Result
         @else { (rows(view, tenant, &page)) }
         (page_links("", first, next))
     };
-    Ok(card_with(html! { "Events of " (text(subject)) }, html! { span.muted.small { "Oldest first" } }, list))
+    Ok(card_with(html! { "Events of " (text(subject)) }, html! { span.muted.small { "Oldest minute first" } }, list))
 }
 
 /// The events with a term, unless there is none or the tenant has no index.
@@ -68,7 +68,7 @@ fn rows(view: &View, tenant: &TenantId, page: &FoundEvents) -> Html {
                 td {
                     (badge(tone, state.outcome.as_str()))
                     @if state.withdrawn { " " (badge(Tone::Muted, "withdrawn")) }
-                    @if !state.corrected_by.is_empty() { " " (badge(Tone::Info, "corrected")) }
+                    @if !state.corrected_by.is_empty() || state.has_erased_correction { " " (badge(Tone::Info, "corrected")) }
                 }
                 td { @if let Some(time) = WallMillis::from_rfc3339(event.time()) { (view.ago(time)) } }
                 td { @if let Some(kind) = content.attributes.get("type") { (name(kind)) } }

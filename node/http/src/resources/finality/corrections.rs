@@ -141,6 +141,7 @@ pub fn sequel(
     let mut sequel = Sequel::default();
     sequel.rejected = state.is_rejected(record);
     sequel.withdrawn = index::withdrawal_of(state, *records, tenant, &record.tag)?.is_some();
+    sequel.has_erased_correction = corrections.iter().any(|it| it.body.is_none());
     sequel.corrected_by = corrections.into_iter().filter_map(|it| Some(it.body?.content.key)).collect();
     Ok(sequel)
 }

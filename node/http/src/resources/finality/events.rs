@@ -168,6 +168,13 @@ pub(super) fn check_attributes(tenant: &Tenant, content: &Content) -> Result<(),
         return Err(Problem::invalid(format!("\"{EXPIRY_TIME}\" must be a time such as 2027-01-04T17:00:00Z")));
     }
 
+    // With a misspelt deadline, an overdue event would be confirmed.
+    let is_deadline = |(name, value): &&(String, String)| name.starts_with("expir") && WallMillis::from_rfc3339(value).is_some();
+    let lacks_deadline = tenant.confirm == Confirm::Manual && deadline.is_none();
+    if let Some((name, _)) = content.attributes.iter().find(is_deadline).filter(|_| lacks_deadline) {
+        return Err(Problem::invalid(format!("the attribute \"{name}\" sets no deadline; write \"{EXPIRY_TIME}\"")));
+    }
+
     // With a misspelt mark, a correction would count beside its original.
     const NEAR_MISSES: [&str; 5] = ["supersede", "supersedes", "supersedeid", SUPERSEDES_ID, SUPERSEDES_SOURCE];
     let is_near_miss = |name: &&String| NEAR_MISSES.contains(&name.replace("superc", "supers").as_str());

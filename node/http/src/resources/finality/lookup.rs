@@ -9,7 +9,9 @@ use crate::routes::{Routes, routes};
 use axum::Json;
 use axum::extract::State;
 use serde::Deserialize;
+use std::ops::Range;
 use std::sync::Arc;
+use tercet_api::confirmers::Sequel;
 use tercet_api::events::is_final;
 use tercet_api::lookup::{EventState, MAX_PAGE, Match, Matches, Outcome};
 use tercet_api::schemas::Name;
@@ -70,9 +72,13 @@ pub async fn lookup(
         return Err(Problem::invalid(format!("limit must be 1 to {MAX_PAGE}")));
     }
     let from = search.from.as_deref().map(|text| read_place(text).ok_or("from must be the `next` of a page"));
-    let since = Place::before(WallMillis(search.since));
+    let times = WallMillis(search.since)..WallMillis(search.before.unwrap_or(u64::MAX));
+    if times.is_empty() {
+        return Err(Problem::invalid("since must be earlier than before"));
+    }
+    let since = Place::before(index::minute_of(times.start));
     let from = from.transpose().map_err(Problem::invalid)?.map_or(since, |from| from.max(since));
-    let until = Place::before(WallMillis(search.before.unwrap_or(u64::MAX)));
+    let until = Place::before(times.end);
 
     let (tenant, replica) = (context.tenant(&tenant).await?, &context.api.replica);
     expect_index(replica.read(|view| Ok(view.state.index().has_all_subjects(&tenant.id)))?, &tenant.id)?;
@@ -84,7 +90,7 @@ pub async fn lookup(
             page.next = Some(format!("{}-{}", place.time.0, place.tag));
             break;
         }
-        if let Some((found, size)) = replica.read(|view| event_at(&view, term, place))? {
+        if let Some((found, size)) = replica.read(|view| event_at(&view, (term, &times), place))? {
             page.events.push(found);
             bytes += size;
         }
@@ -106,7 +112,7 @@ fn expect_index(is_complete: Option<bool>, tenant: &TenantId) -> Result<(), Prob
             Err(Problem::new(Code::Overloaded, detail))
         }
         None => {
-            let table = format!("[index.\"{}\"]", index_id(tenant).name);
+            let table = format!("index = [{{ name = \"{}\" }}]", index_id(tenant).name);
             let advice = format!("to turn it on, its administrator applies a file with the line {table}");
             Err(Problem::new(Code::NotFound, format!("tenant {tenant} has no index of subjects; {advice}")))
         }
@@ -114,7 +120,7 @@ fn expect_index(is_complete: Option<bool>, tenant: &TenantId) -> Result<(), Prob
 }
 
 /// The event at a place of the index, and the size of its payload. A content that has lost to another is left out.
-fn event_at(view: &View<'_>, term: Term<'_>, place: Place) -> Result<Option<(Match, usize)>, Fatal> {
+fn event_at(view: &View<'_>, (term, times): (Term<'_>, &Range<WallMillis>), place: Place) -> Result<Option<(Match, usize)>, Fatal> {
     let Some(record) = view.state.record_of(view.records, &place.tag)? else { return Ok(None) };
 
     // Clouds hold an event's contents in different orders.
@@ -128,6 +134,11 @@ fn event_at(view: &View<'_>, term: Term<'_>, place: Place) -> Result<Option<(Mat
             continue;
         }
 
+        // The index has only the minute of an event without a `time`.
+        if !times.contains(&index::stated_time(&body).unwrap_or(body.envelope.created_at)) {
+            continue;
+        }
+
         let sequel = sequel(view, &body.content.tenant, &record)?;
         let outcome = match level {
             Level::Pending => Outcome::Waiting,
@@ -135,8 +146,8 @@ fn event_at(view: &View<'_>, term: Term<'_>, place: Place) -> Result<Option<(Mat
             Level::Quarantined if sequel.rejected => Outcome::Rejected,
             Level::Quarantined => Outcome::Quarantined,
         };
-        let (corrected_by, withdrawn) = (sequel.corrected_by, sequel.withdrawn);
-        let state = EventState { outcome, tag: record.tag, content_hash: *hash, corrected_by, withdrawn };
+        let Sequel { corrected_by, has_erased_correction, withdrawn, .. } = sequel;
+        let state = EventState { outcome, tag: record.tag, content_hash: *hash, corrected_by, has_erased_correction, withdrawn };
         let found = Match { content: (&body.content).into(), state, created_at: timestamp(body.envelope.created_at) };
         return Ok(Some((found, body.content.payload.len())));
     }

@@ -94,12 +94,13 @@ fn has_several_contents(view: &EventView) -> bool {
 fn draw(view: &EventView) -> String {
     let sequel = Sequel::deserialize(&view.extra).unwrap_or_default();
     let level = if sequel.rejected { paint(Colour::Red, "rejected") } else { output::level(view.level) };
+    let erased = sequel.has_erased_correction.then(|| "an erased event".to_owned());
     let mut rows = vec![
         ("id", view.id.clone()),
         ("source", view.source.clone()),
         ("tenant", view.tenant.to_string()),
         ("level", format!("{level}{}", if sequel.rejected { " (QUARANTINED)".into() } else { marks(view) })),
-        ("corrected by", Vec::from_iter(sequel.corrected_by.iter().map(ToString::to_string)).join(", ")),
+        ("corrected by", output::listed(sequel.corrected_by.iter().map(ToString::to_string).chain(erased), ", ")),
         ("withdrawn", if sequel.withdrawn { "by its submitter".into() } else { String::new() }),
         ("content hash", view.content_hash.map_or_else(|| "-".into(), |hash| hash.to_string())),
     ];

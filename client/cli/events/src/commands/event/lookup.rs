@@ -35,9 +35,11 @@ impl SubjectArgs {
         let mut query = Query::new(Term::Subject(self.subject.clone().unwrap_or_default()));
         (query.since, query.before) = (self.since, self.before);
 
+        // A node orders events without a `time` only by the minute, so a short page would not hold the oldest.
+        query.limit = MAX_PAGE;
+
         let mut events = Vec::new();
         loop {
-            query.limit = MAX_PAGE.min(most - events.len());
             let page = client.lookup(route, tenant, &query).await?;
             let is_empty = page.events.is_empty();
             events.extend(page.events);
@@ -46,9 +48,14 @@ impl SubjectArgs {
             let is_stuck = is_empty && matches!(route, Route::Only(_));
             query.from = page.next;
             if query.from.is_none() || events.len() >= most || is_stuck {
-                return Ok((events, query.from.is_some()));
+                break;
             }
         }
+
+        events.sort_by_cached_key(|event| WallMillis::from_rfc3339(event.time()));
+        let has_more = query.from.is_some() || events.len() > most;
+        events.truncate(most);
+        Ok((events, has_more))
     }
 }
 
@@ -69,7 +76,7 @@ pub fn show(globals: &Globals, events: &[FoundEvent], has_more: bool) -> Result<
     }
     output::print(&table(events))?;
     if has_more {
-        globals.tell("more: add --all, or --since");
+        globals.tell("more: add --all");
     }
     Ok(())
 }
@@ -78,6 +85,7 @@ pub fn table(events: &[FoundEvent]) -> String {
     let row = |event: &FoundEvent| {
         let FoundEvent { content: shown, state, .. } = event;
         let corrected = state.corrected_by.iter().map(|key| format!(", corrected by {}", key.id()));
+        let corrected = corrected.chain(state.has_erased_correction.then(|| ", corrected by an erased event".into()));
         let withdrawn = if state.withdrawn { ", withdrawn" } else { "" };
         vec![
             shown.id.clone(),

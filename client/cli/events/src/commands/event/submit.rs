@@ -5,13 +5,13 @@ use serde_json::value::RawValue;
 use std::cell::Cell;
 use std::path::PathBuf;
 use std::time::Duration;
-use tercet::OneCloud;
 use tercet::client::Route;
 use tercet::events::level_name;
 use tercet::events::{BatchItem, Draft, Payload, Receipt, Until, Wait};
 use tercet::import::Prepared;
 use tercet::standing::{correction_warning, original_levels};
-use tercet_cli_kit::exit::Failure;
+use tercet::{OneCloud, ReplyError};
+use tercet_cli_kit::exit::{Failure, NO_QUORUM};
 use tercet_cli_kit::meters::warn_at_submission;
 use tercet_cli_kit::output;
 use tercet_cli_kit::session::{DEFAULT_TIMEOUT, DEFAULT_WAIT, Globals, SignArgs, read_file};
@@ -101,7 +101,7 @@ pub async fn run(globals: &Globals, command: Submit) -> Result<(), Failure> {
     };
 
     let (receipt, until) = tokio::join!(submit(client.one_cloud(&route)), command.wait.until(&client, tenant));
-    let receipt = receipt.map_err(|error| not_accepted(error.into(), &draft))?;
+    let receipt = receipt.map_err(|error| not_accepted(error, &draft))?;
     let mut original_level = None;
     if let Some(original) = &draft.supersedes {
         warn_at_submission(globals, &client, tenant).await;
@@ -132,8 +132,15 @@ pub async fn run(globals: &Globals, command: Submit) -> Result<(), Failure> {
     Err(super::missed(globals, &client, (&command.sign.tenant, tenant, &draft.key), wait, level).await)
 }
 
-fn not_accepted(failure: Failure, draft: &Draft) -> Failure {
-    let mut failure = failure.with_key(&draft.key);
+fn not_accepted(error: ReplyError, draft: &Draft) -> Failure {
+    let is_certain = error.certain().is_some();
+    let mut failure = Failure::from(error).with_key(&draft.key);
+
+    // A lone cloud may only lag behind.
+    if failure.is("missing_reference") && !is_certain {
+        return Failure::new(NO_QUORUM, format!("no second cloud confirms this: {}", failure.message));
+    }
+
     // The server advises a new id. Without the link, confirmers and consumers would see two unrelated events.
     if failure.is("id_reuse") && draft.supersedes.is_none() {
         let link = option("--supersedes", draft.key.id());
