@@ -54,8 +54,7 @@ fn a_campaign_fails_if_too_few_seeds_exercise_an_invariant() {
 #[test]
 fn chosen_faults_take_effect_and_the_run_says_so_in_a_few_lines() {
     let faults = "kill-node,isolate-cloud,disk-full";
-    let (good, told, errors) =
-        jepsen(&["sim", "--seeds", "60", "--sim-time", "30s", "--faults", faults, "--report"]);
+    let (good, told, errors) = jepsen(&["sim", "--seeds", "60", "--sim-time", "30s", "--faults", faults, "--report"]);
     assert!(good && errors.is_empty() && told.lines().count() <= 20, "{told}\n{errors}");
     let injected = told.lines().find(|line| line.starts_with("faults")).expect("a line of faults");
     assert!(faults.split(',').all(|fault| injected.contains(fault)), "{told}");

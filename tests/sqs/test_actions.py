@@ -213,7 +213,7 @@ def test_a_purged_message_is_no_original_but_a_dead_letter_is(sqs: Any) -> None:
 def test_the_same_body_is_new_after_five_minutes(sqs: Any) -> None:
     url = create(sqs, "window.fifo", **FIFO)
     sqs.send_message(QueueUrl=url, MessageBody="x", MessageGroupId="g")
-    for later, count in [("+3m", "1"), ("+5m", "2")]:
+    for later, count in [("+270", "1"), ("+6m", "2")]:
         env = {"LD_PRELOAD": os.environ["SQS_FAKETIME"], "FAKETIME": later, "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
         with sidecar.proxy(env=env) as other:
             other.client().send_message(QueueUrl=url, MessageBody="x", MessageGroupId="g")

@@ -112,8 +112,8 @@ fn a_corrected_event(cluster: &Cluster) {
 
     let corrected = succeeds(cluster, "tercet event submit --id pay-2 --payload 90 --supersedes pay-1");
     assert!(!corrected.contains("warning"), "{corrected}");
-    let mistyped = succeeds(cluster, "tercet event submit --id pay-3 --payload 90 --supersedes pay1");
-    assert!(mistyped.contains("does not know; check that id"), "{mistyped}");
+    let (done, text) = run(cluster, "tercet event submit --id pay-3 --payload 90 --supersedes pay1");
+    assert!(!done && text.contains("no event pay1 to correct; check its id"), "{text}");
 }
 
 fn a_tenants_lost_files(cluster: &Cluster) {

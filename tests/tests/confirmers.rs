@@ -35,7 +35,7 @@ fn two_parties_decide_and_an_outsider_checks_who() {
         |by: &Cli, verb: &str, id: &str, cloud: &str| by.run(&["event", verb, id, "--tenant", "pay", "--cloud", cloud]);
     let submit =
         |id: &str, more: &[&str]| shop.run(&[&["event", "submit", "--id", id, "--payload", "null"], more].concat());
-    assert!(submit("yes", &[]).ok().stderr.contains("--wait"));
+    assert!(submit("yes", &[]).ok().text().contains("PENDING"));
     let waited = submit("no", &["--wait", "final", "--timeout", "2s"]).expect(6).stderr;
     assert!(waited.contains("two of aws (at-aws), azure (at-azure), gcp (at-gcp)"), "{waited}");
     for by in [&shop, &cluster.cli(), &confirmers[1]] {
@@ -68,7 +68,8 @@ fn two_parties_decide_and_an_outsider_checks_who() {
     for (id, kind, other) in [("yes", "confirmed", "rejected"), ("no", "rejected", "confirmed")] {
         confirmers[0].run(&["event", "certificate", id, "--decisions", "--out", file]).ok();
         let both = ["--confirmer", &keys[0], "--confirmer", &keys[1]];
-        let verified = verify(&both).ok().json();
+        verify(&both).expect(if kind == "rejected" { 3 } else { 0 });
+        let verified = verify(&[&both[..], &["--expect", kind]].concat()).ok().json();
         assert_eq!(
             (&verified["kind"], &verified["decisions"][1]["decision"]["account"]),
             (&json!(kind), &json!("at-gcp"))

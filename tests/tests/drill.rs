@@ -17,7 +17,7 @@ fn the_same_seed_gives_the_same_counts_wherever_the_failover_is() {
     let (folder, cli) = (tempfile::tempdir().unwrap(), Cli::offline());
     let page = folder.path().join("drill.html");
     let run = |more: &[&str]| cli.json(&drill(folder.path(), "100", more));
-    let first = run(&["--report", page.to_str().unwrap(), "--check"]);
+    let first = run(&["--report", page.to_str().unwrap()]);
     assert_eq!(first["plan"], json!({ "requests": 100, "failoverAt": 50, "seed": 1337, "quorum": 2 }));
     assert_eq!(first["counts"]["total"], 100);
     assert_eq!(first["lies"], 100 - first["liar"]["from"].as_u64().unwrap());
@@ -25,7 +25,7 @@ fn the_same_seed_gives_the_same_counts_wherever_the_failover_is() {
     for at in ["0", "100"] {
         assert_eq!(run(&["--failover-at", at])["counts"], first["counts"]);
     }
-    let other = run(&["--seed", "7", "--quorum", "3"]);
+    let other = cli.run(&drill(folder.path(), "100", &["--seed", "7", "--quorum", "3", "-o", "json"])).expect(1).json();
     assert_ne!(other["counts"]["initiations"], first["counts"]["initiations"]);
     assert_ne!(other["overturned"], 0, "where all must agree, a liar has a veto");
     assert_eq!(other["verdict"]["passed"], false);
@@ -37,7 +37,7 @@ fn the_same_seed_gives_the_same_counts_wherever_the_failover_is() {
     assert_eq!([&listed["drills"][0]["id"], &listed["drills"][3]["id"]], [&other["id"], &first["id"]]);
     assert!(listed["drills"][0]["verdict"] == other["verdict"] && page.contains("PASS: "), "{listed}");
 
-    let checked = cli.run(&drill(folder.path(), "100", &["--seed", "7", "--quorum", "3", "--check"])).expect(1);
+    let checked = cli.run(&drill(folder.path(), "100", &["--seed", "7", "--quorum", "3"])).expect(1);
     assert!(checked.text().contains("FAIL: "), "{}", checked.text());
 }
 

@@ -216,7 +216,7 @@ fn structured_binary_and_batched_cloudevents_are_the_same_event() {
 
     let own = json!({ "events": [{ "cloudEvent": serde_json::from_str::<Value>(structured).unwrap() },
         author.plain("form-2", &json!(1))], });
-    let own = cluster.api().post(&format!("{url}/batch")).json(&own).send().ok();
+    let own = cluster.api().post(&format!("{url}/batch")).json(&own).send().problem(409, "partly_refused");
     assert_eq!(own["results"][0]["error"]["code"], "bad_signature", "an unsigned one fails alone: {own}");
     assert_eq!(own["results"][1]["ok"]["new"], true, "{own}");
 }

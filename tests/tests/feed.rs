@@ -3,7 +3,12 @@
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
 use std::time::Duration;
+use tercet::client::Patience;
+use tercet::confirmers::{MAX_WAITING_PAGE, Reviewer, Verdict};
+use tercet::objects::Author;
+use tercet::{Client, Context};
 use tercet_tests::process::Process;
 use tercet_tests::stand_in::StandIn;
 use tercet_tests::wait::check;
@@ -26,6 +31,10 @@ fn cursor(event: &Value) -> &str {
 
 /// Imports CloudEvents that have these members, besides the required ones.
 fn import(cluster: &Cluster, tenant: &str, events: impl IntoIterator<Item = Value>) {
+    import_with(cluster, &["--tenant", tenant, "--wait", "final"], events);
+}
+
+fn import_with(cluster: &Cluster, options: &[&str], events: impl IntoIterator<Item = Value>) {
     let line = |members: Value| {
         let mut event = json!({ "specversion": "1.0", "source": "/shop", "type": "payment" });
         event.as_object_mut().unwrap().extend(members.as_object().unwrap().clone());
@@ -33,7 +42,7 @@ fn import(cluster: &Cluster, tenant: &str, events: impl IntoIterator<Item = Valu
     };
     let file = cluster.scratch().join("events.ndjson");
     std::fs::write(&file, String::from_iter(events.into_iter().map(line))).unwrap();
-    cluster.cli().run(&["event", "import", file.to_str().unwrap(), "--tenant", tenant, "--wait", "final"]).ok();
+    cluster.cli().run(&[&["event", "import", file.to_str().unwrap()], options].concat()).ok();
 }
 
 #[test]
@@ -246,6 +255,86 @@ fn the_guides_consumer_books_each_event_once_through_kills_a_restart_a_renewal_a
         assert!(ids(&feed(&cluster.cli(), &["--tenant", "pay", "--timeout", "2m"])) == booked, "without {cloud}");
         cluster.run_cloud(cloud);
     }
+}
+
+/// Every fifth payment is rejected.
+fn is_rejected(id: &str) -> bool {
+    id.ends_with(['0', '5'])
+}
+
+/// The confirmer of `cloud` decides on the payments with these ids.
+async fn decide(cluster: &Cluster, cloud: &str, ids: &[String]) {
+    let context = Context::read(&cluster.scratch().join(format!("at-{cloud}.toml"))).unwrap();
+    let client = Client::new(&context, None, Patience::interactive(LIMIT)).unwrap();
+    let (fed, author) = (context.trust_bundle().unwrap().genesis.fed_id(), Author::of(&context, None).map(Arc::new));
+    let reviewer = Reviewer::new(&client, fed, "pay".parse().unwrap(), &cloud.parse().unwrap(), author);
+
+    let (mut choices, mut after) = (Vec::new(), 0);
+    while choices.len() < ids.len() {
+        let page = reviewer.waiting_within(after, MAX_WAITING_PAGE, LIMIT).await.unwrap();
+        assert!(page.next > after, "{cloud} has only {} of the payments", choices.len());
+        for event in &page.events {
+            let id = event.choice(Verdict::Confirm, "").event.id().to_owned();
+            let verdict = if is_rejected(&id) { Verdict::Reject } else { Verdict::Confirm };
+            choices.extend(ids.contains(&id).then(|| event.choice(verdict, "checked")));
+        }
+        after = page.next;
+    }
+    for decided in reviewer.decide(&choices).await.unwrap() {
+        decided.unwrap();
+    }
+}
+
+#[test]
+fn a_reader_of_outcomes_gets_each_confirmation_and_rejection_once_through_kills_a_renewal_and_lies() {
+    const PARTS: usize = 5;
+    const PART_SIZE: usize = 1_000;
+    let mut cluster = Cluster::small();
+    let Some(liar) = StandIn::start(&cluster, "aws-1") else { return };
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    crate::confirmers::declare(&cluster);
+
+    let mut read: Vec<Value> = Vec::new();
+    for part in 0..PARTS {
+        let mut arguments = vec!["event", "feed", "--tenant", "pay", "--outcomes", "--follow", "-o", "json"];
+        arguments.extend(["--cloud", CLOUDS[part % 3]]);
+        arguments.extend(read.last().into_iter().flat_map(|last| ["--from", cursor(last)]));
+        let reader = liar.cli.start(&arguments);
+
+        let ids = Vec::from_iter((part * PART_SIZE..(part + 1) * PART_SIZE).map(|n| format!("pay-{n}")));
+        import_with(&cluster, &["--tenant", "pay"], ids.iter().map(|id| json!({ "id": id, "data": { "cents": 1 } })));
+        for cloud in ["azure", "gcp"] {
+            runtime.block_on(decide(&cluster, cloud, &ids));
+        }
+        match part {
+            0 => liar.replace(r#"\{"position":[^}]*\},"#, " "),
+            1 => liar.replace(r#""reject""#, r#""confirm""#),
+            2 => {
+                liar.tell("");
+                renew(&mut cluster, "gcp");
+            }
+            3 => liar.replace(r#""cents":"#, r#""cents":1"#),
+            _ => {}
+        }
+
+        // The reader is killed inside a cut: its consumer has processed only some of what it has printed.
+        let wanted = if part + 1 == PARTS { PARTS * PART_SIZE } else { (part + 1) * PART_SIZE - 333 };
+        let items = || Vec::<Value>::from_iter(reader.output().lines().filter_map(|it| serde_json::from_str(it).ok()));
+        let missing = wanted - read.len();
+        eventually("the outcomes", LIMIT, || check(items().len() >= missing, || format!("{} items", items().len())));
+        read.extend(items().into_iter().take(missing));
+    }
+
+    let mut ids = ids(&read);
+    for (id, item) in ids.iter().zip(&read) {
+        assert_eq!(item["outcome"], if is_rejected(id) { "rejected" } else { "confirmed" }, "{id}");
+        assert_eq!(item["payload"], json!({ "cents": 1 }), "{id}");
+    }
+    ids.sort_unstable();
+    ids.dedup();
+    assert_eq!(ids.len(), PARTS * PART_SIZE);
+    let rest = ["--tenant", "pay", "--outcomes", "--cut", "--from", cursor(read.last().unwrap())];
+    assert_eq!(feed(&cluster.cli(), &rest), [] as [Value; 0]);
 }
 
 fn renew(cluster: &mut Cluster, cloud: &str) {

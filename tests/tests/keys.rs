@@ -50,7 +50,7 @@ fn a_signer_that_is_not_accepted_fails_hangs_or_lies_gives_an_error_and_sends_no
         &format!("{submit} --tenant-key keys/a.key"),
         "tercet event import events.jsonl --tenant shop --tenant-key keys/a.key",
         "echo x | tercet secret set shop/db --file - --account-key keys/a.key",
-        "tercet backup create a.backup --account-key keys/a.key",
+        "tercet backup create a.backup --plain --account-key keys/a.key",
     ];
     for (mode, why) in [("fail", "the token is locked"), ("wrong", "does not verify")] {
         commands.iter().for_each(|command| fails(&format!("echo {mode} > mode; {command}"), why));

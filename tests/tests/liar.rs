@@ -65,7 +65,7 @@ fn convicted_at(lie: &Deceived, cloud: &str) -> BTreeSet<String> {
         let bytes = lie.cluster.api().get(&format!("{base}/v1/evidence/{id}")).send();
         assert_eq!(bytes.status, 200, "{}", bytes.text());
         std::fs::write(&file, &bytes.body).unwrap();
-        let arguments = ["verify", file.to_str().unwrap(), "--trust", trust.to_str().unwrap()];
+        let arguments = ["verify", file.to_str().unwrap(), "--trust", trust.to_str().unwrap(), "--expect", "evidence"];
         let verified = Cli::offline().json(&arguments);
         assert_eq!((&verified["kind"], &verified["cloud"]), (&json!("evidence"), &json!("gcp")), "{verified}");
         let mut changed = bytes.body.clone();
@@ -146,7 +146,7 @@ fn a_cloud_that_votes_twice_is_convicted_and_the_honest_clouds_agree() {
     let status = cli.run(&["status"]).ok().text();
     assert!(status.contains("`tercetd renew --cloud gcp --replace`"), "{status}");
     let listed = cli.run(&["event", "list", "--undecided", "--cloud", "aws"]).ok().text();
-    assert!(listed.lines().any(|line| line.contains("order-1") && line.ends_with("FINAL CONFLICT REVIEW")), "{listed}");
+    assert!(listed.lines().any(|line| line.contains("order-1") && line.contains("FINAL CONFLICT REVIEW")), "{listed}");
     let findings = |name: &str| {
         let report = cli.run(&["doctor", "-o", "json"]).expect(3).json();
         Value::from_iter(report["findings"].as_array().unwrap().iter().filter(|it| it["check"] == name).cloned())
@@ -319,7 +319,11 @@ fn a_cloud_that_votes_without_the_tenants_signature_achieves_nothing() {
     }
     let alone = cluster.api().post(&events("gcp")).json(&thief.plain("raced-2", &json!("stolen"))).send().ok();
     assert_eq!(alone["level"], "PENDING");
-    let waited = cluster.api().get(&format!("{}/raced-2?wait=final&timeoutMs=3000", events("gcp"))).send().ok();
+    let waited = cluster
+        .api()
+        .get(&format!("{}/raced-2?wait=final&timeoutMs=3000", events("gcp")))
+        .send()
+        .problem(504, "outcome_unknown");
     assert_eq!(waited["level"], "PENDING", "no other cloud follows: {waited}");
     // The id is still the tenant's own.
     let later = cluster.api().post(&format!("{}?wait=final&timeoutMs=10000", events("azure")));

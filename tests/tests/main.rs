@@ -10,6 +10,7 @@ mod certificate;
 mod confirmers;
 mod containers;
 mod decide;
+mod defaults;
 mod drill;
 mod events;
 mod feed;

@@ -64,7 +64,8 @@ fn an_import_outlives_a_leader_and_a_cloud_and_is_sealed_when_the_cloud_returns(
     for cloud in ["aws", "gcp"] {
         cluster.wait_level(cloud, "during-the-outage", "FINAL", LIMIT);
         let url = format!("{}/v1/tenants/default/events/during-the-outage", cluster.leader_url(cloud));
-        let event = cluster.api().get(&format!("{url}?wait=sealed&timeoutMs=2000")).send().ok();
+        let event =
+            cluster.api().get(&format!("{url}?wait=sealed&timeoutMs=2000")).send().problem(504, "outcome_unknown");
         assert_eq!(event["level"], "FINAL", "not SEALED without the third cloud: {event}");
     }
     let returned = Instant::now();
@@ -93,14 +94,20 @@ fn with_two_clouds_down_events_stay_pending_until_one_returns() {
 
     let events = format!("{}/v1/tenants/default/events", cluster.leader_url("gcp"));
     let alone = format!("{events}?wait=final&timeoutMs=3000");
-    let receipt = cluster.api().post(&alone).json(&cluster.author().plain("alone", &json!({}))).send().ok();
+    let receipt = cluster
+        .api()
+        .post(&alone)
+        .json(&cluster.author().plain("alone", &json!({})))
+        .send()
+        .problem(504, "outcome_unknown");
     assert_eq!(receipt["level"], "PENDING", "no false FINAL: {receipt}");
     cluster.api().get(&format!("{events}/alone/certificate")).send().problem(409, "not_final");
     let old = cluster.event("gcp", "before").unwrap();
     assert_eq!(old["level"], "SEALED", "what was SEALED stays so: {old}");
 
     // The remaining cloud says that it is alone: in its health, on reads, and with alerts that need no second cloud.
-    assert_eq!(cluster.api().get(&format!("{}/health", cluster.url("gcp-1"))).send().ok()["status"], "degraded");
+    let health = cluster.api().get(&format!("{}/health", cluster.url("gcp-1"))).send();
+    assert!(health.status == 503 && health.text().contains("degraded"), "{}", health.text());
     let read = cluster.cli().run(&["get", "tenants", "--cloud", "gcp"]).ok();
     assert_eq!(
         read.stderr,
@@ -110,7 +117,7 @@ fn with_two_clouds_down_events_stay_pending_until_one_returns() {
         let listed = cluster.cli().run(&["alert", "list"]).ok().text();
         check(listed.contains("azure.unreachable, observed by gcp (node gcp-1)"), || listed.clone())
     });
-    assert_eq!(cluster.cli().json(&["status"])["alerts"][0]["cloud"], "gcp");
+    assert_eq!(cluster.cli().run(&["status", "-o", "json"]).expect(4).json()["alerts"][0]["cloud"], "gcp");
     let checked = cluster.cli().run(&["status", "--check", "-o", "json"]).expect(3);
     assert_eq!(checked.json()["verdict"]["status"], "critical");
 

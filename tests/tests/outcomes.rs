@@ -60,7 +60,8 @@ fn a_withdrawn_or_overdue_event_can_only_be_rejected() {
     pay(&shop, "overdue", "ann", &["--expires", "2026-01-01T00:00:00Z"]);
     pay(&shop, "in-time", "ann", &["--expires", "2099-01-01T00:00:00Z"]);
     says(try_pay(&shop, "vague", "ann", &["--expires", "tomorrow"]), 3, "expirytime");
-    let misspelt = json!({ "specversion": "1.0", "source": "/shop", "type": "pay", "id": "m", "expires": "2026-01-01T00:00:00Z" });
+    let misspelt =
+        json!({ "specversion": "1.0", "source": "/shop", "type": "pay", "id": "m", "expires": "2026-01-01T00:00:00Z" });
     let file = cluster.scratch().join("misspelt.json");
     std::fs::write(&file, misspelt.to_string()).unwrap();
     says(shop.run(&["event", "import", file.to_str().unwrap()]), 3, "sets no deadline");

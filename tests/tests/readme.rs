@@ -434,7 +434,7 @@ fn a_scheduled_backup_is_read_by_age_and_restored_from_a_pipe() {
         {example}
         mkdir timer; cp -r .tercet/{{context.toml,trust.json,ca}} timer; cp backup.token timer/admin.token
         tercet --context timer/context.toml backup create timer.age --policy nightly --cloud gcp
-        tercet --context timer/context.toml backup create plain.backup || true
+        tercet --context timer/context.toml backup create plain.backup --plain || true
         tercet backup verify timer.age || true
         kill $(tercet status -o json | grep -o '"pid": *[0-9]*' | tail -1 | grep -o '[0-9]*$')
         until tercet status | grep 'gcp.*DOWN'; do sleep 0.1; done

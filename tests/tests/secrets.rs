@@ -139,8 +139,8 @@ fn a_container_gets_its_secrets_and_its_logs_show_none_of_them() {
 
     fs::write(path("file.toml"), "service = [{ name = 'shop/api', tier = 'bronze', env = ['DB_PASSWORD=x'] }]")
         .unwrap();
-    let warned = cli.run(&["apply", "-f", &path("file.toml"), "--plan"]).ok().stderr;
-    assert!(warned.contains("DB_PASSWORD in env looks like a credential"), "{warned}");
+    let refused = cli.run(&["apply", "-f", &path("file.toml")]).expect(3).stderr;
+    assert!(refused.contains("DB_PASSWORD in env looks like a credential"), "{refused}");
 
     seen.extend([agent.output(), following.output()]);
     for command in ["get secret", "history secret shop/db", "history service shop/web", "service show", "alert list"] {
@@ -169,7 +169,7 @@ fn neither_the_files_of_a_node_nor_a_backup_hold_a_shared_value() {
     let [shared, whole] = ["Zq7Lw2xVb9Rk4TnYc8Hd3Mf", "Jp5Gs1uXe6Ao0WiBy2Nt7Ck"];
     assert!(!set("default/shared", shared, &[]).stderr.contains("whole"));
     assert!(set("default/whole", whole, &["--whole"]).stderr.contains("every cloud"));
-    cli.run(&["backup", "create", &path("aws.backup"), "--cloud", "aws"]).ok();
+    cli.run(&["backup", "create", &path("aws.backup"), "--cloud", "aws", "--plain"]).ok();
     // A value follows 32 bytes of salt, so in base64 its second byte begins a group.
     let is_in = |place: &Path, value: &str| {
         let mut grep = Command::new("grep");
@@ -209,7 +209,7 @@ fn renewed_clouds_can_open_a_backup_from_before_a_rotation_and_keep_retired_keys
     let mut cluster = Cluster::small();
     let (cli, data) = (cluster.cli(), cluster.data_dir());
     let backup = cluster.scratch().join("aws.backup");
-    cli.run(&["backup", "create", backup.to_str().unwrap(), "--cloud", "aws"]).ok();
+    cli.run(&["backup", "create", backup.to_str().unwrap(), "--cloud", "aws", "--plain"]).ok();
     cli.run(&["secret", "reshare", "--rotate"]).ok();
     let renew = |cluster: &mut Cluster, cloud: &str, options: &[&str]| {
         cluster.kill_cloud(cloud);

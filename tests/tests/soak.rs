@@ -17,8 +17,7 @@ const SETTLE: Duration = Duration::from_secs(120);
 const REJOIN: Duration = Duration::from_secs(300);
 const LOOK: Duration = Duration::from_secs(1);
 const QUEUE: &str = "tenant = [{ name = 'shop' }]
-queue = [{ name = 'shop/jobs', home = 'gcp' }]
-queue-policy = [{ name = 'shop/jobs', serve_alone = false }]";
+queue = [{ name = 'shop/jobs', home = 'gcp' }]";
 
 #[test]
 #[ignore = "half an hour of full load"]

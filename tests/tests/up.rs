@@ -264,7 +264,12 @@ fn one_cloud_alone_accepts_and_never_calls_anything_final() {
         cluster.nodes("gcp").iter().map(|node| cluster.status(node).unwrap()["role"].clone()).collect();
     assert_eq!(roles.iter().filter(|role| **role == "leader").count(), 1, "{roles:?}");
     let url = format!("{}/v1/tenants/default/events?wait=final&timeoutMs=2000", cluster.leader_url("gcp"));
-    let receipt = cluster.api().post(&url).json(&cluster.author().plain("alone", &json!({}))).send().ok();
+    let receipt = cluster
+        .api()
+        .post(&url)
+        .json(&cluster.author().plain("alone", &json!({})))
+        .send()
+        .problem(504, "outcome_unknown");
     assert_eq!((&receipt["level"], &receipt["new"]), (&json!("PENDING"), &json!(true)), "{receipt}");
     let event = cluster.event("gcp", "alone").unwrap();
     assert_eq!(event["votes"].as_array().unwrap().len(), 1, "{event}");

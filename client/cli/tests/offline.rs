@@ -347,15 +347,16 @@ fn evidence_verifies_offline_and_names_the_cloud() {
     for vector in vector_list("evidence.json", "evidence") {
         let bytes = hex::decode(vector["bytes"].as_str().unwrap()).unwrap();
         let file = write(folder.path(), "lie.evidence", &bytes);
-        let (out, _) = run(folder.path(), &["verify", &file, "--trust", &trust(), "-o", "json"], OK);
+        let (out, _) =
+            run(folder.path(), &["verify", &file, "--trust", &trust(), "--expect", "evidence", "-o", "json"], OK);
         let json: serde_json::Value = serde_json::from_str(&out).unwrap();
         assert_eq!(json["cloud"], vector["cloud"]);
         assert_eq!(json["lie"], vector["kind"]);
         assert_eq!(json["id"], vector["id"]);
-        let (out, _) = run(folder.path(), &["verify", &file, "--trust", &trust()], OK);
+        let (out, _) = run(folder.path(), &["verify", &file, "--trust", &trust()], REFUSED);
         let first = out.lines().next().unwrap();
         assert!(
-            first.starts_with("VERIFIED") && first.contains("evidence of a LIE") && first.contains("lied"),
+            first.starts_with("BYZANTINE") && first.contains("evidence of a LIE") && first.contains("lied"),
             "{out}"
         );
     }
@@ -424,19 +425,25 @@ fn verify_takes_an_audit_bundle() {
 #[test]
 fn verify_refuses_every_kind_but_the_expected_one() {
     let (folder, trust) = (tempfile::tempdir().unwrap(), trust());
-    let mut files = vec![vector_list("leases.json", "grants")[0]["text"].as_str().unwrap().as_bytes().to_vec()];
+    let mut files = vec![(vector_list("leases.json", "grants")[0]["text"].as_str().unwrap().as_bytes().to_vec(), OK)];
     for list in ["certificates", "evidence", "bundles"] {
         let vectors = vector_list(&format!("{list}.json"), list);
         // One bundle has a receipt of an invented method, which the CLI refuses.
         let vectors = vectors.iter().filter(|vector| vector["uncheckedReceipts"][0].is_null());
-        files.extend(vectors.map(|vector| hex::decode(vector["bytes"].as_str().unwrap()).unwrap()));
+        for vector in vectors {
+            let is_bad_news = list == "evidence" || vector["kind"] == "omission";
+            files.push((
+                hex::decode(vector["bytes"].as_str().unwrap()).unwrap(),
+                if is_bad_news { REFUSED } else { OK },
+            ));
+        }
     }
     let mut kinds = std::collections::BTreeSet::new();
-    for bytes in files {
+    for (bytes, code) in files {
         let file = write(folder.path(), "proof", &bytes);
         let verify =
             |more: &[&str], code| run(folder.path(), &[&["verify", &file, "--trust", &trust], more].concat(), code);
-        let json: serde_json::Value = serde_json::from_str(&verify(&["-o", "json"], OK).0).unwrap();
+        let json: serde_json::Value = serde_json::from_str(&verify(&["-o", "json"], code).0).unwrap();
         let kind = json["kind"].as_str().unwrap();
         if !kinds.insert(kind.to_owned()) {
             continue;

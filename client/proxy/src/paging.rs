@@ -11,8 +11,8 @@ use axum::response::Response;
 use serde_json::Value;
 use tercet::client::Route;
 use tercet::http::{Answer, Call};
-use tercet::{Error, Unverified};
 use tercet::queues::ShownMessages;
+use tercet::{Error, Unverified};
 use tercet_api::queues::{Messages, QueueStats};
 use tercet_core::ids::CloudId;
 use tercet_core::rejection::Code;
@@ -44,10 +44,9 @@ pub async fn messages(cluster: &Cluster, call: Call, after: u64) -> Result<Respo
     let stats = async |at: Option<&CloudId>| {
         let stats = match at {
             Some(cloud) => cluster.client.only(cloud).json::<QueueStats>(&stats_call).await.map_err(Error::from)?,
-            None => fresh_answer(cluster, &stats_call)
-                .await?
-                .try_map(|it| it.json())
-                .map_err(tercet::ReplyError::from)?,
+            None => {
+                fresh_answer(cluster, &stats_call).await?.try_map(|it| it.json()).map_err(tercet::ReplyError::from)?
+            }
         };
         let stats: QueueStats = stats.believe("it only says whose numbers an unverified list has");
         let usual = if stats.behind.is_empty() { stats.declared_home } else { cluster.client.preferred().clone() };

@@ -1,17 +1,15 @@
 //! Reads that are passed to a node as they are. They carry no signature, so they are one cloud's word, except for the list of objects. Only the listed routes are passed
 //! on: a program with access to the proxy does not get everything that the context's token opens.
 
-use crate::cluster::{Cluster, Proof, TURN, answered};
+use crate::cluster::{Cluster, Proof, answered};
 use crate::error::Failure;
 use crate::paging;
 use crate::queues::with_reason;
 use crate::request::{Params, Search};
 use axum::extract::{MatchedPath, State};
-use axum::http::HeaderValue;
 use axum::response::Response;
 use axum::routing::get;
 use axum::{Json, Router};
-use std::cell::Cell;
 use std::sync::Arc;
 use tercet::client::Route;
 use tercet::http::{Answer, Call};

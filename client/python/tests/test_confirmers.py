@@ -70,7 +70,9 @@ def test_confirmers_decide_from_their_access_files_and_an_outsider_checks_who(pr
     for event, kind, reason in ((good, "confirmed", 'ü "\n\x1b'), (bad, "rejected", "")):
         eventually(partial(has_export, admin, event))
         export = admin.events.decisions(event.id, source=event.source)
-        outcome = verify.decisions(export, trust, keys)
+        outcome = verify.decisions(export, trust, keys, expect=kind)
+        with pytest.raises(verify.Refused, match=f"its kind is {kind}"):
+            verify.decisions(export, trust, keys, **({"expect": "rejected"} if kind == "confirmed" else {}))
         assert (outcome.kind, outcome.id, outcome.decisions[0].reason) == (kind, event.id, reason)
         with pytest.raises(verify.Refused, match="only at aws"):
             verify.decisions(export, trust, keys[:1])

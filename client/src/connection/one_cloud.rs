@@ -208,9 +208,10 @@ impl OneCloud {
     fn unless_absence(&self, error: ReplyError) -> ReplyError {
         let may_ask_others = self.needs_fresh && !matches!(self.route, Route::Only(_));
         match (&error.cloud, error.refusal()) {
-            (Some(cloud), Some(refusal)) if may_ask_others && refusal.status == 404 => {
-                Error::NoQuorum(format!("{cloud} does not know it, but no second cloud confirms that; see `tercet status`")).into()
-            }
+            (Some(cloud), Some(refusal)) if may_ask_others && refusal.status == 404 => Error::NoQuorum(format!(
+                "{cloud} does not know it, but no second cloud confirms that; see `tercet status`"
+            ))
+            .into(),
             _ => error,
         }
     }

@@ -28,7 +28,7 @@ pub fn run(args: &Args) -> Result<()> {
         print!("{}", table(&judged));
     }
     if !judged.iter().any(|judged| judged.verdict.fails()) {
-        return Outcome::Passed("no invariant was violated".into()).conclude(true, &args.output);
+        return Outcome::Passed("no invariant was violated".into()).conclude(&args.output);
     }
     let count = judged.iter().filter(|judged| judged.verdict.fails()).count();
     not_shown(format!("{count} of {} invariants are not shown to hold", judged.len()))

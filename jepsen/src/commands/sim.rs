@@ -106,8 +106,7 @@ pub fn run(args: &Args) -> Result<()> {
     let mut all = batch.done.into_inner().expect("no panic while it was held");
     all.sort_by_key(|summary| summary.seed);
     if all.is_empty() {
-        return Outcome::Failed("no seed was run; give more time with --within".into())
-            .conclude(&args.output);
+        return Outcome::Failed("no seed was run; give more time with --within".into()).conclude(&args.output);
     }
 
     let totals = Totals::of(&all, batch.begun.elapsed(), args);

@@ -181,6 +181,7 @@ impl SimPort {
             .method(method.clone())
             .uri(path)
             .header(header::AUTHORIZATION, format!("Bearer {TOKEN}"))
+            .header(tercet_api::lenient::HEADER, tercet_api::lenient::VALUE)
             .header(header::CONTENT_TYPE, body.map_or(JSON, |(media_type, _)| media_type))
             .body(body.map_or_else(Body::empty, |(_, body)| Body::from(body.to_vec())))
             .expect("a sound request");

@@ -323,6 +323,7 @@ pub(crate) async fn declare(world: &World, at: &str, turn: usize) -> bool {
         let timeout_ms = (guarantee == "global-quorum").then_some(1_200);
         let spec = json!({ "home": home, "guarantee": guarantee, "leaseMs": 2_000, "maxDeliveries": 10_000, "timeoutMs": timeout_ms });
         operations.push(listed.put("queue", name, &spec));
+        operations.push(listed.put("queue-policy", name, &json!({ "serveAlone": world.seed % 2 == 1 })));
     }
     listed.make(operations, &[SECRET]).await
 }
@@ -331,8 +332,9 @@ pub(crate) async fn declare(world: &World, at: &str, turn: usize) -> bool {
 async fn clear(world: &World, at: &str) -> Result<(), String> {
     let listed = Listed::at(world, at).await.ok_or_else(|| format!("{at} lists no objects"))?;
     if listed.spec("zone", ZONE).is_some() {
-        let queues = QUEUES.map(|(name, ..)| listed.put("queue", name, &Value::Null));
-        listed.make([&queues[..], &[listed.put("zone", ZONE, &Value::Null)]].concat(), &[]).await;
+        let [policies, queues] =
+            ["queue-policy", "queue"].map(|kind| QUEUES.map(|(name, ..)| listed.put(kind, name, &Value::Null)));
+        listed.make([&policies[..], &queues, &[listed.put("zone", ZONE, &Value::Null)]].concat(), &[]).await;
         return Err("the queues cannot be deleted".into());
     }
     let homes =

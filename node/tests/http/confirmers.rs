@@ -69,8 +69,10 @@ fn signed(clouds: &Clouds, receipt: &Value, cloud: &str, by: &str) -> Value {
 async fn decide(clouds: &Clouds, node: &str, decisions: &[Value]) -> Vec<Value> {
     let mut call = json_request("POST", DECISIONS, &json!({ "decisions": decisions }));
     call.headers_mut().insert("authorization", "Bearer viewer".parse().unwrap());
-    let answer = clouds.call(node, call).await.expect(200).json();
-    answer["refusals"].as_array().unwrap().iter().map(|refusal| refusal["code"].clone()).collect()
+    let answer = clouds.call(node, call).await;
+    let codes = Vec::from_iter(answer.json()["refusals"].as_array().unwrap().iter().map(|it| it["code"].clone()));
+    answer.expect(if codes.iter().all(Value::is_null) { 200 } else { 409 });
+    codes
 }
 
 async fn waiting(clouds: &Clouds, node: &str) -> Vec<String> {

@@ -16,7 +16,7 @@ impl Clouds {
 
     /// The status in `/health`, and the mark on a read.
     async fn freshness(&self, node: &str) -> (String, String) {
-        let health = self.get(node, "/health").await.expect(200).json();
+        let health = self.get(node, "/health").await.json();
         let read = self.get(node, "/v1/routes").await.expect(200);
         (health["status"].as_str().unwrap().to_owned(), read.header("tercet-stale").to_owned())
     }
@@ -46,7 +46,7 @@ async fn every_node_of_a_cut_off_cloud_says_so_within_down_after_without_a_zone(
     assert_eq!(clouds.get("gcp-2", "/v1/objects/zone/none").await.expect(404).header("tercet-stale"), "cut-off");
     assert_eq!(clouds.freshness("aws-2").await, fresh);
     clouds.get("gcp-2", "/readyz").await.expect(200);
-    for (node, query, status) in [("gcp-2", "strict", 503), ("gcp-2", "strict=false", 200), ("aws-2", "strict", 200)] {
+    for (node, query, status) in [("gcp-2", "strict", 503), ("gcp-2", "", 503), ("aws-2", "strict", 200)] {
         clouds.get(node, &format!("/health?{query}")).await.expect(status);
     }
     sleep(Duration::from_secs(15)).await;

@@ -71,7 +71,7 @@ async fn a_refusal_for_a_quota_takes_no_place_in_the_log() {
     let before = applied();
     clouds.post("gcp-1", EVENTS, &json!({ "id": "second" })).await.expect(429);
     let batch = json!({ "events": [{ "id": "second" }, { "id": "third" }] });
-    let results = clouds.post("gcp-1", &format!("{EVENTS}/batch"), &batch).await.expect(200).json();
+    let results = clouds.post("gcp-1", &format!("{EVENTS}/batch"), &batch).await.expect(409).json();
     assert_eq!(results["results"][1]["error"]["code"], "quota_exceeded", "{results}");
     assert_eq!(applied(), before);
     // What is there already is answered all the same.

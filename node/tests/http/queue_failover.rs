@@ -47,7 +47,7 @@ async fn leases_receipts_counts_and_attempts_outlive_a_failover_and_a_move() {
 
 #[tokio::test(start_paused = true)]
 async fn a_home_that_serves_alone_says_so_and_keeps_only_its_publishes_and_acknowledgements() {
-    let clouds = declared("at-least-once").await;
+    let clouds = super::queues::serving_alone().await;
     let told = clouds.messages("gcp-1", "", json!([{ "id": "done" }, { "id": "held" }])).await.expect(200).json();
     assert!(told["heldBy"].as_array().unwrap().len() > 1, "{told}");
     clouds.isolate("gcp");
@@ -68,7 +68,6 @@ async fn a_home_that_serves_alone_says_so_and_keeps_only_its_publishes_and_ackno
 #[tokio::test(start_paused = true)]
 async fn a_former_homes_late_message_does_not_overtake_its_group_when_that_home_takes_over_again() {
     let clouds = declared("at-least-once").await;
-    clouds.declare("queue-policy", "post/jobs", json!({ "serveAlone": false })).await;
     sleep(Duration::from_secs(1)).await;
     clouds.isolate("gcp");
     sleep(FAILOVER).await;
@@ -184,7 +183,6 @@ async fn overlapping_requests_each_wait_for_one_round_trip() {
 async fn a_former_home_that_never_serves_alone_does_not_purge_what_its_successor_has_redriven() {
     let clouds = declared("at-least-once").await;
     clouds.declare("queue", "post/jobs", json!({ "home": "gcp", "maxDeliveries": 1, "leaseMs": 1_000 })).await;
-    clouds.declare("queue-policy", "post/jobs", json!({ "serveAlone": false })).await;
     sleep(Duration::from_secs(1)).await;
     clouds.messages("gcp-1", "", json!({ "id": "a" })).await.expect(200);
     clouds.take("gcp-1").await;
@@ -198,10 +196,9 @@ async fn a_former_home_that_never_serves_alone_does_not_purge_what_its_successor
     assert_eq!(each(&clouds.take("azure-1").await, "id"), json!(["a"]));
 }
 
-/// A queue whose home never serves alone.
+/// A queue with the default policy, under which a home never serves alone.
 async fn never_alone() -> Clouds {
     let clouds = declared("at-least-once").await;
-    clouds.declare("queue-policy", "post/jobs", json!({ "serveAlone": false })).await;
     sleep(Duration::from_secs(1)).await;
     clouds
 }

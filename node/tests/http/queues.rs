@@ -30,6 +30,12 @@ pub async fn declared(guarantee: &str) -> Clouds {
     clouds
 }
 
+pub async fn serving_alone() -> Clouds {
+    let clouds = declared("at-least-once").await;
+    clouds.declare("queue-policy", "post/jobs", json!({ "serveAlone": true })).await;
+    clouds
+}
+
 impl Clouds {
     pub async fn messages(&self, node: &str, end: &str, body: Value) -> Answer {
         self.post(node, &format!("{MESSAGES}{end}"), &body).await
@@ -47,7 +53,7 @@ impl Clouds {
 
 #[tokio::test(start_paused = true)]
 async fn a_queue_moves_under_a_new_token_says_what_waits_and_returns() {
-    let clouds = declared("at-least-once").await;
+    let clouds = serving_alone().await;
     let before = clouds.get("aws-1", QUEUE).await.json();
     clouds.messages("azure-1", "?copied=true", json!({ "id": "copied" })).await.expect(200);
     clouds.isolate("gcp");
@@ -119,7 +125,7 @@ async fn a_redrive_outlives_a_home_that_fails_right_after_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_home_that_is_cut_off_purges_everything_but_reports_no_success() {
-    let clouds = declared("at-least-once").await;
+    let clouds = serving_alone().await;
     for id in 0..=MAX_BATCH {
         clouds.messages("gcp-1", "", json!({ "id": id.to_string() })).await.expect(200);
     }
@@ -335,7 +341,7 @@ async fn in_a_full_queue_no_smaller_message_overtakes_one_of_its_group() {
     let clouds = declared("at-least-once").await;
     clouds.declare("queue", "post/jobs", json!({ "home": "aws", "maxBytes": 1_024 })).await;
     let large = json!({ "group": "g", "payload": "x".repeat(600) });
-    let told = clouds.messages("aws-1", "", json!([large, large, { "group": "g" }, {}])).await.expect(200).json();
+    let told = clouds.messages("aws-1", "", json!([large, large, { "group": "g" }, {}])).await.expect(409).json();
     let codes = Value::from_iter(told["results"].as_array().unwrap().iter().map(|it| it["error"]["code"].clone()));
     assert_eq!(codes, json!([null, "queue_full", "queue_full", null]));
 }
@@ -406,7 +412,7 @@ async fn one_bad_message_or_receipt_does_not_block_its_batch() {
         r#"{{"messages": [{large}, {{"id": "typo", "paylod": 1}}, {{"id": "x", "id": "y"}}, {{"id": "ok", "group": "g"}}]}}"#
     );
     let asked = request("POST", MESSAGES).header("content-type", "application/json").body(Body::from(body));
-    let told = clouds.call("aws-1", asked.unwrap()).await.expect(200).json();
+    let told = clouds.call("aws-1", asked.unwrap()).await.expect(409).json();
     let results = told["results"].as_array().unwrap().iter().map(|it| json!([it["id"], it["error"]["code"]]));
     assert_eq!(
         Value::from_iter(results),
@@ -444,6 +450,37 @@ async fn a_message_that_expires_before_one_target_has_delivered_it_raises_an_ale
         }
         sleep(Duration::from_secs(40)).await;
         assert_eq!(clouds.alerts("aws-1").await, alerts);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_targets_backlog_raises_an_alert_before_the_queue_is_full() {
+    let clouds = declared("broadcast").await;
+    clouds.declare("queue", "post/jobs", json!({ "home": "gcp", "guarantee": "broadcast", "maxMessages": 2 })).await;
+    for (id, alerts) in [("first", &[][..]), ("second", &["post/jobs.backlog"])] {
+        clouds.messages("gcp-1", "", json!({ "id": id })).await.expect(200);
+        sleep(Duration::from_secs(40)).await;
+        assert_eq!(clouds.alerts("aws-1").await, alerts);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn json_that_comes_as_bytes_keeps_them() {
+    let clouds = declared("at-least-once").await;
+    let (body, base64) = ("{\"n\": 1.50}\n", "eyJuIjogMS41MH0K");
+    let mut binary = request("POST", MESSAGES).header("content-type", "application/json");
+    for (name, value) in [("ce-specversion", "1.0"), ("ce-id", "binary"), ("ce-source", "/s"), ("ce-type", "t")] {
+        binary = binary.header(name, value);
+    }
+    clouds.call("aws-1", binary.body(Body::from(body)).unwrap()).await.expect(200);
+    clouds.messages("aws-1", "", json!({ "payloadBase64": base64 })).await.expect(200);
+
+    let held = clouds.get("azure-1", MESSAGES).await.json();
+    for at in [0, 1] {
+        assert_eq!(
+            [&held["messages"][at]["payload"], &held["messages"][at]["payloadBase64"]],
+            [&json!({ "n": 1.5 }), &json!(base64)]
+        );
     }
 }
 

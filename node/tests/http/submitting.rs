@@ -92,10 +92,12 @@ async fn a_wait_ends_with_its_time_and_tells_the_level_so_far() {
     let clouds = Clouds::one().await;
     let started = tokio::time::Instant::now();
     let event = clouds.signed(json!({"id": "e"}));
-    let answer = clouds.post("gcp-1", &format!("{EVENTS}?wait=final&timeoutMs=2500"), &event).await.expect(201);
-    assert_eq!(answer.json()["level"], "PENDING");
+    let answer = clouds.post("gcp-1", &format!("{EVENTS}?wait=final&timeoutMs=2500"), &event).await.expect(504);
+    assert_eq!([&answer.json()["level"], &answer.json()["outcome"]], ["PENDING", "unknown"]);
     let waited = started.elapsed().as_millis();
     assert!((2500..3000).contains(&waited), "{waited} ms");
+    let lenient = request("GET", &format!("{EVENTS}/e?wait=final&timeoutMs=100")).header("prefer", "handling=lenient");
+    clouds.call("gcp-1", lenient.body(Body::empty()).unwrap()).await.expect(200);
     let unknown = clouds.get("gcp-1", &format!("{EVENTS}/other?wait=final&timeoutMs=100")).await.expect(404);
     assert_eq!(unknown.json()["code"], "unknown_event");
 }
@@ -111,10 +113,10 @@ async fn what_was_committed_is_answered_even_if_too_many_requests_wait_already()
     let submitting = async {
         tokio::time::sleep(Duration::from_secs(1)).await;
         clouds.get("gcp-1", &path).await.expect(429);
-        let one = clouds.post("gcp-1", &format!("{events}?wait=final"), &json!({"id": "one"})).await.expect(201);
+        let one = clouds.post("gcp-1", &format!("{events}?wait=final"), &json!({"id": "one"})).await.expect(504);
         assert_eq!(one.json()["level"], "PENDING");
         let batch = json!({"events": [{"id": "two"}, {"id": "three"}]});
-        let answer = clouds.post("gcp-1", &format!("{events}/batch?wait=final"), &batch).await.expect(200).json();
+        let answer = clouds.post("gcp-1", &format!("{events}/batch?wait=final"), &batch).await.expect(504).json();
         assert!((0..2).all(|at| answer["results"][at]["ok"]["new"] == true), "{answer}");
     };
     tokio::join!(waiting, submitting);
@@ -141,7 +143,7 @@ async fn a_signed_batch_costs_one_signature_and_one_command() {
     let levels = clouds.post("gcp-1", &format!("{EVENTS}/levels"), &json!({"events": keys})).await.expect(200);
     assert_eq!(levels.json()["levels"], json!(["SEALED", "SEALED", null]));
     batch["events"][7]["payload"] = json!("changed");
-    let refused = clouds.post("gcp-1", &format!("{EVENTS}/batch"), &batch).await.expect(200).json();
+    let refused = clouds.post("gcp-1", &format!("{EVENTS}/batch"), &batch).await.expect(409).json();
     assert_eq!(refused["results"][0]["error"]["code"], "bad_signature");
 }
 
@@ -161,7 +163,7 @@ async fn a_node_derives_the_paths_of_a_salted_batch() {
     let signature = other.sign(&tree.message(&clouds.directory.genesis.fed_id()));
     for key in [other.public(), key.public()] {
         let batch = json!({"events": events, "batchSignature": {"key": key, "signature": signature, "salt": salt}});
-        let answer = clouds.post("gcp-1", &format!("{EVENTS}/batch"), &batch).await.expect(200).json();
+        let answer = clouds.post("gcp-1", &format!("{EVENTS}/batch"), &batch).await.expect(409).json();
         assert!((0..3).all(|at| answer["results"][at]["error"]["code"] == "bad_signature"), "{answer}");
     }
 }
@@ -174,7 +176,8 @@ async fn a_batch_answers_each_event_by_itself() {
     let batch = json!({"events": [
         {"id": "a"}, {"id": ""}, {"cloudEvent": cloud_event}, {"id": "a", "payload": 1}, {"cloudEvent": {}}, 7,
     ]});
-    let answer = clouds.post("gcp-1", "/v1/tenants/open/events/batch", &batch).await.expect(200).json();
+    let answer = clouds.post("gcp-1", "/v1/tenants/open/events/batch", &batch).await.expect(409).json();
+    assert_eq!([&answer["code"], &answer["outcome"]], ["partly_refused", "unknown"]);
     let codes: Vec<_> = answer["results"].as_array().unwrap().iter().map(|result| &result["error"]["code"]).collect();
     let null = Value::Null;
     let invalid = Value::from("invalid_request");

@@ -5,6 +5,7 @@
 mod disk;
 mod etcd;
 mod events;
+mod feed;
 mod grow;
 mod latency;
 mod nats;
@@ -57,6 +58,8 @@ enum Part {
     Latency,
     /// Latency between distant clouds, against etcd (40 s)
     Wan,
+    /// The time from a second confirmation to the consumer, against an etcd watch (2 minutes)
+    Feed,
     /// Nine nodes: idle, a lost disk, and 40 killed leaders (8 minutes)
     Failover,
     /// The longest pause when a cloud is killed, hangs, is cut off or has a hung disk, against etcd and NATS (3 minutes)
@@ -168,6 +171,7 @@ impl Part {
             Self::Overload => events::overload(cli, report),
             Self::Latency => latency::measure(cli, runtime, report),
             Self::Wan => stretch::measure(cli, runtime).map(|rows| report.extend(rows)),
+            Self::Feed => feed::measure(cli, runtime, report),
             Self::Failover => nine::measure(cli, report),
             Self::Pauses => pauses::measure(cli, runtime, report),
             Self::Disk => disk::measure(cli, report),
@@ -178,7 +182,7 @@ impl Part {
 fn run(cli: &Cli) -> Result<()> {
     let parts = cli.parts();
     let mut peers = Vec::new();
-    if parts.iter().any(|part| [Part::Events, Part::Latency, Part::Wan, Part::Pauses].contains(part)) {
+    if parts.iter().any(|part| [Part::Events, Part::Latency, Part::Wan, Part::Feed, Part::Pauses].contains(part)) {
         peers.push(format!("etcd {}", etcd::version()?));
     }
     if parts.contains(&Part::Queues) || parts.contains(&Part::Pauses) {

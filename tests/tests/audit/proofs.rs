@@ -278,7 +278,7 @@ fn an_event_that_all_clouds_dropped_yields_proofs_of_omission_and_of_a_rewrite()
     cli.run(&["audit", "snapshot"]).ok();
     let exported = cli.json(&["audit", "export", "--certificate", &certificate, "--out", &bundle]);
     assert_eq!(exported["omission"], true);
-    let shown = verified(&bundle, &trust);
+    let shown = cli.run(&["audit", "verify", &bundle, "-o", "json"]).expect(3).json();
     assert_eq!([&shown["kind"], &shown["id"]], ["omission", "lost"]);
 
     cli.run(&["event", "certificate", "kept", "--out", &certificate]).ok();

@@ -40,7 +40,8 @@ fn superseding_usage_gets_a_warning_and_is_listed_on_the_draft() {
     let event = json!({ "specversion": "1.0", "id": "right", "supersedesid": "wrong", "source": "/usage/u/a", "type": "u",
                         "subject": "a", "time": "2024-03-01T00:00:00Z", "data": { "n": 10 } });
     let file = write(&cluster, "right.json", event.to_string());
-    let plain = ["event", "submit", "--id", "plain", "--supersedes", "wrong", "--payload", "10"];
+    cli.run(&["event", "submit", "--id", "first", "--payload", "100"]).ok();
+    let plain = ["event", "submit", "--id", "plain", "--supersedes", "first", "--payload", "10"];
     for command in [&["usage", "import", &file][..], &["event", "import", &file], &plain] {
         assert!(cli.run(command).ok().stderr.contains("does not take it back"), "{command:?}");
     }

@@ -53,7 +53,7 @@ fn a_restored_state_is_sent_until_its_epoch_has_started_and_never_afterwards() {
     let mut machines = Machines::start(|_| {});
     let (cli, root) = (machines.administer(), machines.root.path().to_owned());
     seal(&cli, "before");
-    shell(&root, "tercet --context made/context.toml backup create aws.backup --cloud aws").unwrap();
+    shell(&root, "tercet --context made/context.toml backup create aws.backup --cloud aws --plain").unwrap();
     machines.nodes[0].stop();
     let send = "tercetd join export --config made/cluster.toml --node aws-1 | tercetd join accept --data-dir aws";
     let lost = shell(&root, &format!("rm -r aws/nodes; {send}; rm -r aws/nodes")).unwrap();

@@ -258,7 +258,7 @@ fn one_backup_taken_under_load_brings_back_three_lost_clouds_and_damaged_ones_ch
     let passphrase = write(&cluster, "passphrase", "correct horse b\u{e4}ttery staple\n");
     assert!(cli.run(&["status"]).text().contains("last backup  none"));
     assert!(cli.run(&["backup", "create", &passphrase]).expect(2).stderr.contains("is not a backup"));
-    create(&cluster, &[&plain]);
+    create(&cluster, &[&plain, "--plain"]);
     let covered = back_up_under_load(&cluster, &[&encrypted, "--passphrase-file", &passphrase]);
     assert!(cli.run(&["status"]).text().contains("ago, of aws"));
     assert_eq!(std::fs::metadata(&encrypted).unwrap().permissions().mode() & 0o777, 0o600);

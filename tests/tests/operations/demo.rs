@@ -175,10 +175,11 @@ fn the_drill_convicts_and_replaces_a_cloud_of_its_own_cluster_and_cleans_up_when
     assert_eq!(steps, ["seal", "fork", "convict", "replace", "reshare", "seal again"]);
     assert_eq!((&report["verdict"]["passed"], processes(&home)), (&json!(true), vec![]));
     assert_eq!(cli.json(&["drill", "list", "--history", &history])["cloudForks"], json!([report]));
-    let verify =
-        |name: &str| cli.json(&["verify", &path(&format!("kept/{name}")), "--trust", &path("kept/trust.json")]);
-    assert_eq!(verify("fork.evidence")["cloud"], "aws");
+    let verify = |name: &str, kind: &str| {
+        cli.json(&["verify", &path(&format!("kept/{name}")), "--trust", &path("kept/trust.json"), "--expect", kind])
+    };
+    assert_eq!(verify("fork.evidence", "evidence")["cloud"], "aws");
     for certificate in ["before.cert", "after.cert"] {
-        assert_eq!(verify(certificate)["level"], "SEALED");
+        assert_eq!(verify(certificate, "certificate")["level"], "SEALED");
     }
 }

@@ -25,7 +25,7 @@ fn all_three_clouds_are_replaced_under_load_and_an_earlier_backup_still_restores
     succeeds(&cluster, BEFORE);
     let (mut load, idle) = (Load::start(&cluster), Cli::with_context(copy_context(&cluster, "idle")));
     load.goes_on();
-    succeeds(&cluster, "tercet backup create aws.backup --cloud aws");
+    succeeds(&cluster, "tercet backup create aws.backup --cloud aws --plain");
 
     for (cloud, replace) in CLOUDS.into_iter().zip([in_place, in_steps, elsewhere]) {
         succeeds(&cluster, &format!("tercet queue publish default/jobs '{{}}' --id job-{cloud} --copied"));
@@ -132,7 +132,7 @@ fn elsewhere(cluster: &mut Cluster, _: &Load) {
     succeeds(
         cluster,
         "tercet --context reader/context.toml event get moved --cloud gcp
-         tercet --context backups/context.toml backup create gcp.backup --cloud gcp",
+         tercet --context backups/context.toml backup create gcp.backup --cloud gcp --plain",
     );
 }
 

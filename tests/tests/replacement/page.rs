@@ -55,7 +55,7 @@ fn the_page_leads_from_a_conviction_to_a_healthy_cluster() {
         let event = cluster.wait_level(cloud, "order-1", "FINAL", LIMIT);
         assert_eq!(event["marks"]["conflict"], true, "at {cloud}: {event}");
     }
-    let proof = succeeds(cluster, "tercet verify gcp.evidence");
+    let proof = succeeds(cluster, "tercet verify gcp.evidence --expect evidence");
     assert!(proof.contains("predecessor"), "the proof must verify, and not accuse the successor: {proof}");
 }
 

@@ -96,6 +96,13 @@ impl Reply {
         serde_json::from_str(&self.body).unwrap()
     }
 
+    /// The results of a batch of which an item has failed.
+    #[track_caller]
+    fn partly_refused(&self) -> Value {
+        self.refused("partly_refused", r#""outcome":"unknown""#);
+        serde_json::from_str::<Value>(&self.body).unwrap()["results"].take()
+    }
+
     #[track_caller]
     fn refused(&self, code: &str, says: &str) {
         let problem: Value = serde_json::from_str(&self.body).unwrap_or_default();
@@ -138,9 +145,9 @@ fn a_program_uses_every_domain_through_the_proxy_also_while_a_cloud_is_down() {
 
     cluster.kill_cloud("azure");
     proxy.post(&format!("{EVENTS}?timeoutMs=1000"), json!({ "id": "alone" })).refused("outcome_unknown", "PENDING");
-    assert_eq!(proxy.get(&format!("{EVENTS}/alone?verify=false")).ok("no")["level"], "PENDING");
     let impatient = Sidecar::on(&cluster.cli(), &cluster.scratch().join("other.sock"), &["--timeout", "1s"]);
     impatient.get("objects/role/default/later").refused("no_leader", "two clouds must agree");
+    impatient.get(&format!("{EVENTS}/alone?verify=false")).refused("no_leader", "may be stale");
 }
 
 fn events_arrive_unchanged_and_once(proxy: &Sidecar) {
@@ -161,7 +168,7 @@ fn events_arrive_unchanged_and_once(proxy: &Sidecar) {
 
     let batch = r#"[{"id": "five", "payload": 5.0}, {"payload": 1}, {"id": "raw", "contentType": "image/png", "payloadBase64": "AP8="},
         {"specversion": "1.0", "id": "ce", "source": "/s", "type": "t", "time": "2026-01-01T01:00:00+01:00"}]"#;
-    let results = proxy.post(&format!("{EVENTS}?wait=sealed"), batch).ok("certificate")["results"].take();
+    let results = proxy.post(&format!("{EVENTS}?wait=sealed"), batch).partly_refused();
     let levels: Vec<_> = results.as_array().unwrap().iter().map(|it| it["ok"]["level"].as_str()).collect();
     assert_eq!(levels, [Some("SEALED"), None, Some("SEALED"), Some("SEALED")], "{results}");
     assert_eq!(proxy.get(&format!("{EVENTS}/raw")).ok("certificate")["payloadBase64"], "AP8=");

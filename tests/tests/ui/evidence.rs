@@ -31,6 +31,13 @@ fn the_evidence_against_a_liar_is_found_from_the_overview() {
     let link = browser.run("return document.querySelector('tbody a').getAttribute('href')", &[]);
     let (file, trust) = (lie.cluster.scratch().join("lie.evidence"), lie.cluster.data_dir().join("trust.json"));
     std::fs::write(&file, ui.get(link.as_str().unwrap()).bytes).unwrap();
-    let verified = lie.cluster.cli().json(&["verify", file.to_str().unwrap(), "--trust", trust.to_str().unwrap()]);
+    let verified = lie.cluster.cli().json(&[
+        "verify",
+        file.to_str().unwrap(),
+        "--trust",
+        trust.to_str().unwrap(),
+        "--expect",
+        "evidence",
+    ]);
     assert_eq!((&verified["kind"], &verified["cloud"]), (&json!("evidence"), &json!("gcp")));
 }

@@ -154,7 +154,10 @@ impl Verify {
         if self.expect == Some(found) {
             return Ok(());
         }
-        Err(Failure::new(REFUSED, format!("the file is genuine, and proves that {news}; to accept that, pass --expect {name}")))
+        Err(Failure::new(
+            REFUSED,
+            format!("the file is genuine, and proves that {news}; to accept that, pass --expect {name}"),
+        ))
     }
 }
 

@@ -54,13 +54,15 @@ impl Client {
         edit.before.as_ref()?;
         let name: &QueueName = &edit.id.name.parse().ok()?;
         let read = |cloud: OneCloud| async move {
-            let is_held = |it: &Problem| (it.code == Code::UnknownQueue.as_str()).then(|| it.extra.contains_key(HELD_MESSAGES));
+            let is_held =
+                |it: &Problem| (it.code == Code::UnknownQueue.as_str()).then(|| it.extra.contains_key(HELD_MESSAGES));
             cloud.queue_stats(name).await.map(|stats| stats.map(|_| true)).or_else(|error| error.recover(is_held))
         };
 
         let client = self.with_patience(Patience::interactive(COUNT_TIMEOUT));
         let is_empty = client.quorum("the deleted queue's messages", read).await.is_ok_and(|is_held| !*is_held);
-        (!is_empty).then(|| vec!["the messages of the deleted queue are delivered again, unless you then purge them".into()])
+        (!is_empty)
+            .then(|| vec!["the messages of the deleted queue are delivered again, unless you then purge them".into()])
     }
 
     async fn lost_messages(&self, edit: &Edit) -> Option<Vec<String>> {

@@ -62,6 +62,7 @@ pub fn document() -> utoipa::openapi::OpenApi {
     let added = [
         ("Event", "confirmation", Ref::from_schema_name("Confirmation").into()),
         ("Event", "rejected", bool::schema()),
+        ("Event", "hasErasedCorrection", bool::schema()),
         ("Event", "withdrawn", bool::schema()),
         ("Event", "correctedBy", Ref::from_schema_name("Key").to_array_builder().into()),
         ("Messages", "alone", bool::schema()),

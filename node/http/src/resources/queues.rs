@@ -237,7 +237,8 @@ impl Context {
         let _ = timeout(DECLARING, async { while agreed.changed().await.is_ok() && look().is_err() {} }).await;
 
         // A deleted queue keeps its messages, and a plan that declares it again asks for them.
-        let held = self.api.replica.read(|view| Ok(view.state.queues().stats(name, view.now).held.iter().sum::<u64>()))?;
+        let held =
+            self.api.replica.read(|view| Ok(view.state.queues().stats(name, view.now).held.iter().sum::<u64>()))?;
         look().map_err(|problem: Problem| if held > 0 { problem.with(HELD_MESSAGES, held) } else { problem })
     }
 

@@ -50,16 +50,16 @@ fn a_cloud_event_in_binary_mode_is_the_same_event_as_in_structured_mode() {
 }
 
 #[test]
-fn a_correction_of_an_unknown_event_gets_a_warning_unless_that_event_is_in_its_batch() {
+fn a_correction_of_an_unknown_event_is_refused_unless_that_event_is_in_its_batch() {
     let cluster = Cluster::small();
     let proxy = Sidecar::on(&cluster.cli(), &cluster.scratch().join("proxy.sock"), &[]);
     let correction = |id, of| json!({ "id": id, "payload": 6, "supersedes": { "source": "", "id": of } });
     let batch = json!([{ "id": "p1", "payload": 5 }, correction("p2", "p1"), correction("p3", "p-1")]);
 
-    let answer = proxy.post(&format!("{EVENTS}?wait=none"), &batch).ok("no");
+    let results = proxy.post(&format!("{EVENTS}?wait=none"), &batch).partly_refused();
 
-    let is_unknown = |at: usize| answer["results"][at]["ok"]["warning"].to_string().contains("does not know");
-    assert_eq!([0, 1, 2].map(is_unknown), [false, false, true], "{answer}");
+    let is_unknown = |at: usize| results[at]["error"]["code"] == "missing_reference";
+    assert_eq!([0, 1, 2].map(is_unknown), [false, false, true], "{results}");
 }
 
 #[test]
@@ -74,9 +74,8 @@ fn a_correction_names_its_original_by_id_and_a_near_miss_is_refused_alone() {
     let event =
         |id, name: &str| json!({ "specversion": "1.0", "id": id, "source": "/shop", "type": "pay", name: "p2" });
     proxy.post(EVENTS, event("p3", "supersedes")).refused("invalid_request", "supersedesid");
-    let answer =
-        proxy.post(EVENTS, json!([event("p3", "supercedesid"), event("p4", "supersedesid")])).ok("certificate");
-    assert_eq!([0, 1].map(|at| answer["results"][at]["ok"].is_object()), [false, true], "{answer}");
+    let answer = proxy.post(EVENTS, json!([event("p3", "supercedesid"), event("p4", "supersedesid")])).partly_refused();
+    assert_eq!([0, 1].map(|at| answer[at]["ok"].is_object()), [false, true], "{answer}");
 }
 
 #[test]

@@ -46,6 +46,29 @@ fn a_stop_of_pricing_that_a_file_had_turned_off_outlasts_a_rollback() {
 }
 
 #[test]
+fn deleting_an_object_that_the_account_may_not_see_is_no_success() {
+    let cluster = Cluster::small();
+    let (cli, file) = (cluster.cli(), cluster.scratch().join("other.toml"));
+    std::fs::write(&file, "tenant = [{ name = 'shop' }]\nqueue = [{ name = 'shop/jobs', home = 'aws' }]").unwrap();
+    cli.run(&["apply", "-f", file.to_str().unwrap()]).ok();
+    std::fs::remove_file(&file).unwrap();
+    cli.run(&[
+        "account",
+        "create",
+        "other",
+        "--right",
+        "default=tenant-admin",
+        "--context-out",
+        file.to_str().unwrap(),
+    ])
+    .ok();
+
+    let proxy = Sidecar::on(&Cli::with_context(file), &cluster.scratch().join("proxy.sock"), &[]);
+    let delete = |name: &str| proxy.call("DELETE", &format!("objects/queue/{name}"), "").status;
+    assert_eq!(["shop/jobs", "shop/none", "default/none"].map(delete), [403, 403, 200]);
+}
+
+#[test]
 fn nothing_is_lost_unasked_and_nothing_undoes_a_stop_of_pricing() {
     let cluster = Cluster::small();
     let cli = cluster.cli();
@@ -59,24 +82,24 @@ fn nothing_is_lost_unasked_and_nothing_undoes_a_stop_of_pricing() {
     cli.run(&["pricing", "stop"]).ok();
 
     for (text, loss) in [(RETENTION, "older than 1d"), (CHARGE, "the charge \"setup\" of 500 for 2999-01 is dropped")] {
-        for flags in [&["--refuse-loss"][..], &["--refuse-loss", "--plan"]] {
+        for flags in [&[][..], &["--refuse-loss"], &["--refuse-loss", "--plan"]] {
             let refused = apply(text, flags).expect(3);
             assert!(refused.stderr.contains(loss) && refused.text().contains("  ! so "), "{refused:?}");
         }
     }
-    cli.run(&["delete", "customer", "acme", "--refuse-loss"]).expect(3);
-    cli.run(&["delete", "queue", "default/full", "--refuse-loss"]).expect(3);
+    cli.run(&["delete", "customer", "acme"]).expect(3);
+    cli.run(&["delete", "queue", "default/full"]).expect(3);
     cli.run(&["delete", "queue", "default/empty", "--refuse-loss"]).ok();
 
     let proxy = Sidecar::on(&cli, &cluster.scratch().join("proxy.sock"), &[]);
-    let refused = proxy.call("DELETE", "objects/queue/default/full?refuseLoss=true", "");
+    let refused = proxy.call("DELETE", "objects/queue/default/full", "");
     assert!(refused.status == 400 && refused.body.contains("no longer delivered: 1"), "{refused:?}");
     let kept = proxy.call("PUT", "objects/pricing/cluster", json!({ "auto_pricing": true, "max_step": "4%" }));
     assert!(kept.status == 200 && kept.body.contains("stays off"), "{kept:?}");
     assert_ne!(cli.json(&["get", "pricing", "cluster"])["spec"]["autoPricing"], true);
 
-    // A script goes on, as in earlier releases.
-    assert!(apply(CHARGE, &[]).ok().stderr.contains("warning: this plan loses data or money"));
+    assert_eq!(proxy.call("DELETE", "objects/queue/default/full?acceptLoss=true", "").status, 200);
+    apply(CHARGE, &["--yes"]).ok();
 
     let ui = Dashboard::start(&cli, &[]);
     let page = |query: &str| ui.get(&format!("plan?action=roll-back&{query}&to=1")).text;

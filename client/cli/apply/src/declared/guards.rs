@@ -120,12 +120,7 @@ impl Plan {
 }
 
 /// Fails unless the plan loses nothing, or may go on. A dry run asks nobody.
-pub(super) fn confirm_losses(
-    cluster: &Cluster<'_>,
-    steps: &[Step],
-    on_loss: OnLoss,
-    is_plan: bool,
-) -> Result<(), Failure> {
+pub(super) fn confirm_losses(steps: &[Step], on_loss: OnLoss, is_plan: bool) -> Result<(), Failure> {
     let lines = steps.iter().flat_map(|step| step.losses.all.iter().map(|loss| format!("  {}: {loss}", step.id)));
     let losses = first_of(lines.collect());
     if losses.is_empty() {

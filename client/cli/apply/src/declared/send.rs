@@ -100,7 +100,7 @@ pub async fn carry_out(cluster: &Cluster<'_>, args: &ChangeArgs, plan: Plan) -> 
     if steps.is_empty() {
         return shown(&steps, &[]);
     }
-    confirm_losses(cluster, &steps, on_loss, args.plan)?;
+    confirm_losses(&steps, on_loss, args.plan)?;
     // The time for an answer does not count towards the timeout.
     sender.begun = Instant::now();
     if args.plan {

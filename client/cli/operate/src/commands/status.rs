@@ -110,7 +110,10 @@ pub async fn run(globals: &Globals, command: &Status) -> Result<(), Failure> {
 fn expect_quorum(client: &Client, status: &ClusterStatus) -> Result<(), Failure> {
     // A cloud that refuses to tell its status may be working.
     let may_work = |cloud: &&CloudStatus| {
-        matches!(CloudState::of(cloud, &status.clouds), CloudState::Healthy | CloudState::Degraded | CloudState::Unknown)
+        matches!(
+            CloudState::of(cloud, &status.clouds),
+            CloudState::Healthy | CloudState::Degraded | CloudState::Unknown
+        )
     };
     match client.is_quorum(status.clouds.iter().filter(may_work).map(|cloud| &cloud.cloud)) {
         true => Ok(()),

@@ -43,7 +43,9 @@ pub(super) fn backups(seen: &Observed) -> Vec<Finding> {
         };
         if !asked.is_empty() {
             let command = match seen.backup_policies.is_empty() {
-                true => Command::new("tercet backup create tercet.backup --every-cloud"),
+                true => {
+                    Command::new("tercet backup create tercet.backup --every-cloud --passphrase-file backup.passphrase")
+                }
                 false => backup_under_policy(seen),
             };
             let fix = Fix::new("now, and then from a timer", seen.with_context(command));

@@ -102,6 +102,7 @@ fn warnings(tenant: &TenantId, EventAnswer { event, sequel, .. }: &EventAnswer) 
         @for key in &sequel.corrected_by {
             (notice(Tone::Info, html! { "Corrected by " (link(href(tenant, key.id(), key.source()), key.id())) "." }))
         }
+        @if sequel.has_erased_correction { (notice(Tone::Info, "Corrected by an event that is erased.")) }
         @if sequel.withdrawn { (notice(Tone::Info, "Its submitter has withdrawn it.")) }
         @if event.marks.conflict {
             (notice(Tone::Bad, prose("Two different contents are FINAL, because a cloud lied. Choose one with `tercet event decide`.")))

@@ -40,7 +40,7 @@ pub async fn list(view: &View) -> Result<Html, Failure> {
         @else {
             (table("Evidence", &["Cloud", "Lie", "Held by", "Id", ""], rows))
             (pager)
-            p.muted { (prose("Evidence consists of the cloud's own signatures. Check it offline with `tercet verify FILE --trust trust.json`.")) }
+            p.muted { (prose("Evidence consists of the cloud's own signatures. Check it offline with `tercet verify FILE --trust trust.json --expect evidence`.")) }
             p.muted { "Evidence stays listed after its cloud is replaced. It does not accuse the successor, which has the same name." }
         }
     };

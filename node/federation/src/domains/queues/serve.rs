@@ -70,7 +70,8 @@ async fn publish(
     let mut results: Vec<Result<_, Rejection>> =
         taken.into_iter().map(|new| Ok(Published::Accepted { new: new? })).collect();
     if needs_quorum {
-        until(shared, |view| keys.iter().all(|key| view.state.queues().stage(name, *key) != Some(Stage::Voting))).await?;
+        until(shared, |view| keys.iter().all(|key| view.state.queues().stage(name, *key) != Some(Stage::Voting)))
+            .await?;
     }
     let page = shared.replica.read(|view| {
         let queues = view.state.queues();
@@ -82,7 +83,9 @@ async fn publish(
 
             let Some(ended) = queues.message(view.records, name, *key)? else { continue };
             match ended.stage {
-                Stage::TimeoutExceeded => *result = Ok(Published::TimedOut { voted: ended.reached, missing: ended.missing }),
+                Stage::TimeoutExceeded => {
+                    *result = Ok(Published::TimedOut { voted: ended.reached, missing: ended.missing })
+                }
                 Stage::Expired | Stage::Purged if !new => *result = Err(ended_undelivered(ended.stage)),
                 _ => {}
             }

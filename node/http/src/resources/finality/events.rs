@@ -169,7 +169,8 @@ pub(super) fn check_attributes(tenant: &Tenant, content: &Content) -> Result<(),
     }
 
     // With a misspelt deadline, an overdue event would be confirmed.
-    let is_deadline = |(name, value): &&(String, String)| name.starts_with("expir") && WallMillis::from_rfc3339(value).is_some();
+    let is_deadline =
+        |(name, value): &&(String, String)| name.starts_with("expir") && WallMillis::from_rfc3339(value).is_some();
     let lacks_deadline = tenant.confirm == Confirm::Manual && deadline.is_none();
     if let Some((name, _)) = content.attributes.iter().find(is_deadline).filter(|_| lacks_deadline) {
         return Err(Problem::invalid(format!("the attribute \"{name}\" sets no deadline; write \"{EXPIRY_TIME}\"")));

@@ -120,7 +120,11 @@ fn expect_index(is_complete: Option<bool>, tenant: &TenantId) -> Result<(), Prob
 }
 
 /// The event at a place of the index, and the size of its payload. A content that has lost to another is left out.
-fn event_at(view: &View<'_>, (term, times): (Term<'_>, &Range<WallMillis>), place: Place) -> Result<Option<(Match, usize)>, Fatal> {
+fn event_at(
+    view: &View<'_>,
+    (term, times): (Term<'_>, &Range<WallMillis>),
+    place: Place,
+) -> Result<Option<(Match, usize)>, Fatal> {
     let Some(record) = view.state.record_of(view.records, &place.tag)? else { return Ok(None) };
 
     // Clouds hold an event's contents in different orders.
@@ -147,7 +151,14 @@ fn event_at(view: &View<'_>, (term, times): (Term<'_>, &Range<WallMillis>), plac
             Level::Quarantined => Outcome::Quarantined,
         };
         let Sequel { corrected_by, has_erased_correction, withdrawn, .. } = sequel;
-        let state = EventState { outcome, tag: record.tag, content_hash: *hash, corrected_by, has_erased_correction, withdrawn };
+        let state = EventState {
+            outcome,
+            tag: record.tag,
+            content_hash: *hash,
+            corrected_by,
+            has_erased_correction,
+            withdrawn,
+        };
         let found = Match { content: (&body.content).into(), state, created_at: timestamp(body.envelope.created_at) };
         return Ok(Some((found, body.content.payload.len())));
     }

@@ -22,8 +22,8 @@ use tercet_api::schemas::{CloudEvent, IdempotencyKey, Name};
 use tercet_core::canonical::{self, Json as Value};
 use tercet_core::content::Content;
 use tercet_core::genesis::CloudSet;
-use tercet_core::queues::route::HOPS;
 use tercet_core::queues::message::with_payload;
+use tercet_core::queues::route::HOPS;
 use tercet_core::queues::{Guarantee, MAX_BATCH, MAX_BATCH_BYTES, Options, QueueName, Request};
 use tercet_core::quote::{abridge, shown};
 use tercet_core::rejection::Code;
@@ -134,7 +134,12 @@ fn timed_out(context: &Context, voted: CloudSet, missing: CloudSet) -> Problem {
     Problem::new(Code::TimeoutExceeded, detail).with("voted", voted).with("missing", missing)
 }
 
-fn read(context: &Context, (name, guarantee): (&QueueName, Guarantee), headers: &HeaderMap, body: &[u8]) -> Result<Read, Problem> {
+fn read(
+    context: &Context,
+    (name, guarantee): (&QueueName, Guarantee),
+    headers: &HeaderMap,
+    body: &[u8],
+) -> Result<Read, Problem> {
     let mut signature = headers.get(BATCH_SIGNATURE).map(|value| from_json(value.as_bytes())).transpose()?;
     let media_type = media_type(headers);
     if media_type == STRUCTURED || headers.keys().any(|name| name.as_str().starts_with("ce-")) {

@@ -41,6 +41,8 @@ pub fn erase(tx: &mut Tx<'_>, mut record: EventRecord) {
 /// The refusal of a submission under the key of an erased event.
 #[doc(hidden)]
 pub fn resubmitted(key: &EventKey) -> Rejection {
-    let detail = format!("event {key} was erased, and its id cannot be used again; it may have counted, so use a new id only for a new event");
+    let detail = format!(
+        "event {key} was erased, and its id cannot be used again; it may have counted, so use a new id only for a new event"
+    );
     Rejection::Refused { code: Code::IdReuse, detail }
 }

@@ -83,7 +83,10 @@ fn describe(clouds: &[&CloudId], snapshot: &Snapshot, &Tally { secrets, erased, 
     let fields = vec![
         ("VERIFIED", format!("the events stored on {names} match every snapshot up to {}", snapshot.number)),
         ("events", grouped(snapshot.log_size)),
-        ("secrets", format!("{} of them, which each cloud rehashed itself because they never leave it", grouped(secrets))),
+        (
+            "secrets",
+            format!("{} of them, which each cloud rehashed itself because they never leave it", grouped(secrets)),
+        ),
         ("erased", erased.unwrap_or_default()),
         ("digest", snapshot.digest().to_string()),
         ("federation", fed.to_string()),

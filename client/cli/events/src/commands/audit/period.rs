@@ -127,7 +127,12 @@ pub fn show(globals: &Globals, verified: &Verified, trust: &TrustBundle, has_key
         ("period", bounds(first.as_ref(), last)),
         (
             "events",
-            format!("{} confirmed, {} rejected, {} erased events and decisions", count("confirmed"), count("rejected"), count("erased")),
+            format!(
+                "{} confirmed, {} rejected, {} erased events and decisions",
+                count("confirmed"),
+                count("rejected"),
+                count("erased")
+            ),
         ),
         ("confirmers", confirmers.into()),
         ("trust bundle", format!("version {}, federation {}", trust.version, trust.genesis.fed_id())),

@@ -98,7 +98,9 @@ pub async fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
     }
     print(globals, parts)?;
     match is_omission {
-        true => Err(Failure::new(REFUSED, "the file is genuine, and proves that the event was left out of the audit log")),
+        true => {
+            Err(Failure::new(REFUSED, "the file is genuine, and proves that the event was left out of the audit log"))
+        }
         false => Ok(()),
     }
 }
@@ -209,8 +211,11 @@ fn describe_bundle(Verified { subject, snapshot, voters, .. }: &Verified, anchor
 fn describe(subject: &Proven) -> Shown {
     match subject {
         Proven::Event { event, position } => {
-            let (fields, mut value) =
-                describe_event("event", ("VERIFIED", format!("the event is in the audit log, at position {position}")), event);
+            let (fields, mut value) = describe_event(
+                "event",
+                ("VERIFIED", format!("the event is in the audit log, at position {position}")),
+                event,
+            );
             value["position"] = json!(position);
             (fields, value)
         }

@@ -5,7 +5,7 @@ use serde_json::json;
 use tercet::OneCloud;
 use tercet::client::{Patience, Route};
 use tercet::contents::ContentsView;
-use tercet::events::{Draft, Receipt, Wait};
+use tercet::events::{Draft, Receipt, Until, Wait};
 use tercet_cli_kit::exit::{Failure, REFUSED, TIMED_OUT};
 use tercet_cli_kit::output;
 use tercet_cli_kit::session::{DEFAULT_WAIT, Globals, SignArgs, TenantArgs};

@@ -1,4 +1,4 @@
-//! `tercet event list --subject`: one subject's events, as two clouds have them.
+//! `tercet event list --subject TEXT`: one subject's events, as two clouds have them.
 
 use super::content;
 use clap::Args;

@@ -12,7 +12,7 @@ use tercet_cli_kit::session::Globals;
 #[command(after_help = "Examples:
   tercet evidence get 5ad1... --out lie.evidence
   tercet evidence get 5ad1... --text                # to paste into an e-mail
-  tercet verify lie.evidence --trust trust.json")]
+  tercet verify lie.evidence --trust trust.json --expect evidence")]
 pub struct Get {
     /// The evidence's id, from `tercet evidence list`
     #[arg(value_name = "ID")]

@@ -197,7 +197,11 @@ impl Consumer<'_> {
         };
         output::print(&messages.iter().map(line).collect::<String>())?;
         if self.asked.batch == 1 && !self.is_read(&messages[0], leased_at).await {
-            return self.queue.give_back(&messages[0], Duration::ZERO).await.or_else(|it| unsettled(&messages[0].id, it));
+            return self
+                .queue
+                .give_back(&messages[0], Duration::ZERO)
+                .await
+                .or_else(|it| unsettled(&messages[0].id, it));
         }
 
         match self.queue.acknowledge_all(messages).await {

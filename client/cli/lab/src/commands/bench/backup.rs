@@ -121,7 +121,8 @@ impl Bench<'_> {
         let (events, status) = self.until_sealed(sent).await?;
 
         let node = status.clouds[0].nodes[0].pid;
-        let create = ["backup", "create", "backup", "--cloud", CLOUDS[0], "--context", ".tercet/context.toml"];
+        let create =
+            ["backup", "create", "backup", "--plain", "--cloud", CLOUDS[0], "--context", ".tercet/context.toml"];
         let mut steps = vec![self.time("create", &self.tercet, &create, node).await?];
         steps.push(self.time("verify", &self.tercet, &["backup", "verify", "backup"], None).await?);
         stop(cluster).await?;

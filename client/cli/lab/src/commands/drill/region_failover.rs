@@ -98,9 +98,7 @@ pub async fn run(globals: &Globals, command: &RegionFailover) -> Result<(), Fail
     };
     recorded.and(written).and(shown)?;
     match report.verdict() {
-        verdict if !verdict.passed => {
-            Err(Failure::new(OTHER, format!("the drill failed: {}", verdict.reason)))
-        }
+        verdict if !verdict.passed => Err(Failure::new(OTHER, format!("the drill failed: {}", verdict.reason))),
         _ => Ok(()),
     }
 }
