@@ -15,7 +15,7 @@ use std::time::Duration;
 use tercet::queues::{Guarantee, MAX_BATCH, Message, Outgoing, Queue, Receiving, Stage, payload};
 use tercet::{OneCloud, loopback};
 use tercet_core::queues::MAX_HELD;
-use tercet_core::queues::message::{AFTER, DEAD_DELIVERIES, DEAD_ID, DEAD_SOURCE, DELAY, Key, TTL};
+use tercet_core::queues::message::{AFTER, ALIASES, DEAD_DELIVERIES, DEAD_ID, DEAD_SOURCE, DELAY, Key, TTL};
 use tercet_outbound::sigv4::digest;
 
 /// How many messages are moved at a time, and how long they stay hidden if the move is interrupted.
@@ -175,7 +175,7 @@ impl Move<'_> {
 
     fn copy(&self, to: &Queue, message: &Message) -> Result<Outgoing, Error> {
         let mut attributes = message.attributes.clone();
-        attributes.retain(|name, _| ![AFTER, DELAY, TTL, DEAD_DELIVERIES, DEAD_ID, DEAD_SOURCE].contains(&&**name));
+        attributes.retain(|name, _| ![AFTER, ALIASES, DELAY, TTL, DEAD_DELIVERIES, DEAD_ID, DEAD_SOURCE].contains(&&**name));
         let id = uuid(&digest(&json!([self.from.name.id(), message.id]).to_string()));
         let data = BASE64_STANDARD.encode(payload(message)?);
         outgoing(to, &id, &attributes, [("datacontenttype", &message.content_type), ("data_base64", &data)])

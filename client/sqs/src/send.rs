@@ -3,6 +3,9 @@
 //! SQS drops a FIFO message whose deduplication id it saw in the last five minutes, but Tercet remembers a message id for ever. So the
 //! message id is a hash of the deduplication id and the current minute, unless the queue has that of one of the five minutes before.
 //! A purged message is no original, so the hash of its id takes the place of that id.
+//!
+//! A send that is still on its way is not found, and may even arrive after its retry. So a message also names the ids of the minutes
+//! around it as its aliases, which the queue's home checks as it accepts the message.
 
 use crate::error::{Error, Kind, invalid, required, within};
 use crate::message::{DEDUPLICATION_ID, MessageAttributes, SENT, TRACE, UNORDERED_GROUP, check_characters, md5_hex};
@@ -15,7 +18,7 @@ use std::collections::BTreeMap;
 use tercet::queues::{Guarantee, Message, Outgoing, Publishing, Queue, Stage, payload};
 use tercet::{OneCloud, clock, lock, loopback};
 use tercet_core::content::MAX_PAYLOAD_BYTES;
-use tercet_core::queues::message::{DELAY, GROUP, PLAIN};
+use tercet_core::queues::message::{ALIASES, DELAY, GROUP, PLAIN};
 use tercet_core::rejection::Code;
 use tercet_outbound::sigv4::digest;
 
@@ -66,20 +69,22 @@ impl Call<'_> {
         // A failed lookup fails the whole batch, so that no message overtakes another of its group.
         let ids = Vec::from_iter(stored.iter().flatten().map(|stored| message_id(self.sqs, &opened, stored, now_ms)));
         let mut ids = try_join_all(ids).await?.into_iter();
-        let (mut answers, mut valid) = (Vec::new(), Vec::new());
+        let (mut answers, mut valid, mut all_aliases) = (Vec::new(), Vec::new(), Vec::new());
         for (entry, stored) in entries.iter().zip(stored) {
-            answers.push(stored.and_then(|stored| {
-                let id = ids.next().expect("each valid entry has an id");
+            answers.push(stored.and_then(|mut stored| {
+                let Ids { id, aliases } = ids.next().expect("each valid entry has an id");
+                stored.extend((!aliases.is_empty()).then(|| (ALIASES.into(), aliases.join(" "))));
                 valid.push(outgoing(queue, &id, &stored, text(&entry.message_body))?);
+                all_aliases.push(aliases);
                 Ok(entry.answer(id, stored.get(SENT).filter(|_| opened.name.is_fifo())))
             }));
         }
         let results = queue.publish_all(&valid, COPIED).await?;
         let open = Vec::from_iter(answers.iter_mut().filter(|it| it.is_ok()));
-        for ((answer, message), result) in open.into_iter().zip(&valid).zip(results) {
+        for ((answer, (message, aliases)), result) in open.into_iter().zip(valid.iter().zip(all_aliases)).zip(results) {
             let held = match result {
                 Err(error) if opened.name.is_fifo() && error.code() == Some(Code::IdReuse.as_str()) => {
-                    Box::pin(self.sqs.confirm_original(&opened, &message.id)).await
+                    Box::pin(self.sqs.confirm_original(&opened, &message.id, aliases)).await
                 }
                 result => result.map(drop).map_err(Error::from),
             };
@@ -101,12 +106,14 @@ impl Sqs {
 
     /// A duplicate may be the retry of a send that failed for lack of a copy. So it succeeds only if the original has ended, or if two
     /// clouds hold it.
-    async fn confirm_original(&self, opened: &Opened, id: &str) -> Result<(), Error> {
+    async fn confirm_original(&self, opened: &Opened, id: &str, aliases: Vec<String>) -> Result<(), Error> {
         // With cached settings, the original may belong to a queue that another proxy has deleted since.
         let Opened { queue, configured, .. } = &self.open_current(opened.name.clone()).await?;
         if configured.settings.generation != opened.configured.settings.generation {
             return Err(Kind::ServiceUnavailable.because("the queue was just created again; repeat the send"));
         }
+
+        let id = &self.first_accepted(opened, id, aliases).await?;
         let read = |cloud: OneCloud| async move { cloud.message(queue.name(), id).await };
         let content = |it: &Message| match it.stage {
             Stage::Voting => None,
@@ -128,6 +135,16 @@ impl Sqs {
             }
             _ => Ok(()),
         }
+    }
+
+    /// The id under which the queue has the original of a message that it has refused as a duplicate.
+    async fn first_accepted(&self, opened: &Opened, id: &str, aliases: Vec<String>) -> Result<String, Error> {
+        for candidate in std::iter::once(id.to_owned()).chain(aliases) {
+            if let (original, true) = skip_purged(self, opened, candidate).await? {
+                return Ok(original);
+            }
+        }
+        Ok(id.to_owned())
     }
 }
 
@@ -201,18 +218,27 @@ impl Entry {
     }
 }
 
-async fn message_id(sqs: &Sqs, opened: &Opened, stored: &Stored, now_ms: u64) -> Result<String, Error> {
-    let Some(key) = stored.get(DEDUPLICATION_ID) else { return Ok(uuid(&loopback::token())) };
+/// The id of a message, and the others that its duplicates can have.
+struct Ids {
+    id: String,
+    aliases: Vec<String>,
+}
+
+async fn message_id(sqs: &Sqs, opened: &Opened, stored: &Stored, now_ms: u64) -> Result<Ids, Error> {
+    let Some(key) = stored.get(DEDUPLICATION_ID) else {
+        return Ok(Ids { id: uuid(&loopback::token()), aliases: Vec::new() });
+    };
     let settings = &opened.configured.settings;
     let group = stored.get(GROUP).filter(|_| settings.deduplicates_per_group);
-    let look_up = |minutes_ago: u64| {
-        let minute = (now_ms / 60_000).saturating_sub(minutes_ago);
-        let id = uuid(&digest(&json!([opened.name, settings.generation, group, key, minute]).to_string()));
-        skip_purged(sqs, opened, id)
-    };
-    let mut ids = try_join_all(Vec::from_iter((0..=DEDUPLICATION_MINUTES).map(look_up))).await?;
+    let id_in = |minute: u64| uuid(&digest(&json!([opened.name, settings.generation, group, key, minute]).to_string()));
+    let (now, first) = (now_ms / 60_000, (now_ms / 60_000).saturating_sub(DEDUPLICATION_MINUTES));
+
+    let look_ups = (first..=now).rev().map(|minute| skip_purged(sqs, opened, id_in(minute)));
+    let mut ids = try_join_all(Vec::from_iter(look_ups)).await?;
     let earlier = ids.iter().rposition(|(_, is_accepted)| *is_accepted);
-    Ok(ids.swap_remove(earlier.unwrap_or(0)).0)
+
+    let aliases = (first..=now + DEDUPLICATION_MINUTES).filter(|minute| *minute != now).map(id_in).collect();
+    Ok(Ids { id: ids.swap_remove(earlier.unwrap_or(0)).0, aliases })
 }
 
 /// Returns `id`, or its first successor whose message was not purged, and whether the queue has accepted a message under it.

@@ -331,6 +331,13 @@ impl QueueIndex {
         Some(&self.held[seq])
     }
 
+    /// The message that stands directly after this one in its group.
+    pub fn behind(&self, held: &Held) -> Option<&Held> {
+        let group = held.group?;
+        let mut later = self.groups.range((group, held.rank())..).take_while(|(of, _)| *of == group);
+        later.find(|(_, (_, seq))| *seq != held.seq).map(|(_, (_, seq))| &*self.held[seq])
+    }
+
     /// The messages of all groups that are not done, one group after the other.
     pub fn grouped(&self) -> impl DoubleEndedIterator<Item = &Held> {
         self.groups.iter().map(|(_, (_, seq))| &*self.held[seq])

@@ -21,6 +21,8 @@ pub const GROUP: &str = "group";
 pub const DELAY: &str = "delayms";
 /// The attribute that limits a message's lifetime, in milliseconds.
 pub const TTL: &str = "ttlms";
+/// The attribute that lists other ids under which the same message may have been published, separated by spaces.
+pub const ALIASES: &str = "tercetaliases";
 /// The attribute that keeps a CloudEvent's own source, because the queue replaces the source with its own.
 pub const ORIGIN: &str = "originsource";
 /// The attribute that names the queue from which a dead letter has moved, without its tenant.
@@ -66,6 +68,8 @@ pub struct Terms<'a> {
     pub delay_ms: u64,
     /// The time from publishing until the message expires, in milliseconds. It overrides the queue's TTL.
     pub ttl_ms: Option<u64>,
+    /// The ids that make this message a duplicate if the queue has accepted one of them, at most `MAX_AFTER`.
+    pub aliases: Vec<&'a str>,
 }
 
 impl Key {
@@ -185,6 +189,7 @@ impl QueueName {
                     return Err(format!("`{name}` must not contain control characters"));
                 }
                 AFTER => terms.after = value.split(' ').filter(|id| !id.is_empty()).collect(),
+                ALIASES => terms.aliases = value.split(' ').take(MAX_AFTER).collect(),
                 GROUP => terms.group = Some(value),
                 DELAY => terms.delay_ms = time()?,
                 TTL => terms.ttl_ms = Some(time()?),

@@ -3,7 +3,7 @@
 
 use super::declared::{Guarantee, QUEUE, QueueSpec};
 use super::index::Stage;
-use super::message::{AFTER, DEAD_DELIVERIES, DEAD_ID, DEAD_SOURCE, DELAY, QueueId, QueueName, TTL};
+use super::message::{AFTER, ALIASES, DEAD_DELIVERIES, DEAD_ID, DEAD_SOURCE, DELAY, QueueId, QueueName, TTL};
 use super::store::Queues;
 use super::work::Work;
 use crate::base::codec;
@@ -108,7 +108,7 @@ impl Queues {
                 (DEAD_ID, first_id.unwrap_or(message.key.id()).to_owned()),
                 (DEAD_DELIVERIES, shown.deliveries.to_string()),
             ];
-            let dropped = [AFTER, DELAY, TTL, DEAD_SOURCE, DEAD_ID, DEAD_DELIVERIES];
+            let dropped = [AFTER, ALIASES, DELAY, TTL, DEAD_SOURCE, DEAD_ID, DEAD_DELIVERIES];
             message.attributes.retain(|(name, _)| !dropped.contains(&name.as_str()));
             // The message's own attributes come first, if there is no room for all.
             let room = MAX_ATTRIBUTES.saturating_sub(message.attributes.len());

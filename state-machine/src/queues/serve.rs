@@ -3,7 +3,7 @@
 use super::MAX_BATCH;
 use super::declared::{Declaration, Guarantee, QueueSpec};
 use super::index::{Held, Stage};
-use super::message::{GROUP, Key};
+use super::message::{GROUP, Key, Terms};
 use super::request::{Done, Options, Request, Settlement, Signed, lease_within_limits};
 use super::work::Work;
 use crate::base::consent::{BatchTree, TenantSignature};
@@ -96,7 +96,7 @@ impl Work<'_, '_> {
                 );
                 return refuse(Code::IdReuse, detail);
             }
-            None => {}
+            None => self.expect_no_original(&terms)?,
         }
         let life_ms = terms.ttl_ms.or(spec.ttl_ms).or(spec.former_ttl_ms().filter(|_| !self.has_rules_13));
         if let Some(life_ms) = life_ms.filter(|life_ms| *life_ms <= terms.delay_ms) {
@@ -124,6 +124,18 @@ impl Work<'_, '_> {
             self.end_wait_if_hopeless(key)?;
         }
         Ok(true)
+    }
+
+    /// Refuses a message that the queue has accepted under one of its aliases. Only the home can tell, because a request that its
+    /// publisher has given up may arrive after its retry.
+    fn expect_no_original(&self, terms: &Terms<'_>) -> Answer {
+        for alias in terms.aliases.iter().filter(|_| self.has_rules_13) {
+            let stage = self.known(Key::of(alias))?.map(|(stage, _)| stage);
+            if stage.is_some_and(|stage| !matches!(stage, Stage::Purged | Stage::TimeoutExceeded)) {
+                return refuse(Code::IdReuse, format!("queue {} has this message as {}", self.name, shown(alias)));
+            }
+        }
+        Ok(())
     }
 
     /// Refuses a message that would not fit even if consumers emptied the queue. Retrying it would only block those behind it.

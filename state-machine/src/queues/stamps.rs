@@ -107,7 +107,7 @@ impl QueueIndex {
         }
 
         // The message that `next` follows may be gone. Those that its home knew have then left the group before it, or were
-        // stamped when it left (`stamp_predecessor`).
+        // linked to `next` when it left (`close_gap`).
         placed > follows || (has_rules_12 && changed.home() < follows.home())
     }
 }
@@ -131,9 +131,28 @@ impl Work<'_, '_> {
         }
     }
 
-    /// Stamps the message before one that leaves its group out of turn, as when it expires. Without the one that leaves,
-    /// only this stamp shows the next home that the earlier one is not late.
-    pub(super) fn stamp_predecessor(&mut self, leaving: &Held) {
+    /// Keeps what a message shows about its neighbours when it leaves its group out of turn, as when it expires: that the one before
+    /// it is not late. Every cloud does this for itself, so it needs no home and no copy.
+    pub(super) fn close_gap(&mut self, leaving: &Held) {
+        self.stamp_predecessor(leaving);
+
+        let home = leaving.stamps.placed.home();
+        let follows_another_home = self.line.before(leaving).is_some_and(|it| it.stamps.placed.home() < home);
+        if !self.has_rules_13 || !leaving.follows_stamps() || !follows_another_home {
+            return;
+        }
+
+        // A late message says nothing of what the next one's home knew.
+        let next = self.line.behind(leaving).filter(|next| !self.line.was_unknown(leaving, next, true));
+        if let Some(seq) = next.map(|next| next.seq) {
+            let mut next = self.line.remove(seq);
+            next.stamps.follows = leaving.stamps.follows;
+            self.keep(next);
+        }
+    }
+
+    /// Tells the same to a cloud that gets the next message from another than the home, or that has rules 12.
+    fn stamp_predecessor(&mut self, leaving: &Held) {
         let Some(own) = self.stamp.filter(|_| self.has_rules_12 && self.has_merged) else { return };
 
         let before =

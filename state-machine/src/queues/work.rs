@@ -165,7 +165,7 @@ impl Work<'_, '_> {
         HELD.remove(self.tx.records, &row);
         CONTENTS.remove(self.tx.records, &row);
         self.recent.remove(held.recent);
-        self.stamp_predecessor(held);
+        self.close_gap(held);
     }
 
     pub fn note_end(&mut self, key: Key, ended: &Ended) {
@@ -198,7 +198,7 @@ impl Work<'_, '_> {
 
     pub fn dead_letter(&mut self, mut held: Box<Held>) -> Result<(), Fatal> {
         self.tell(&held, Stage::Dead)?;
-        self.stamp_predecessor(&held);
+        self.close_gap(&held);
         held.turns |= 1;
         if !self.stamp(&mut held) {
             self.news.push(held.key);

@@ -204,7 +204,10 @@ impl goldenscript::Runner for Script {
                 if let Some(bytes) = fields.remove("bytes").and_then(|bytes| bytes.as_u64()) {
                     fields.insert("payload".into(), json!("x".repeat(bytes as usize)));
                 }
-                let messages = vec![jobs().read(canonical::parse(json!(fields).to_string().as_bytes())?, String::new)?];
+                let aliases = fields.remove("aliases").and_then(|it| Some(("tercetaliases".into(), it.as_str()?.into())));
+                let mut message = jobs().read(canonical::parse(json!(fields).to_string().as_bytes())?, String::new)?;
+                message.attributes.extend(aliases);
+                let messages = vec![jobs().adopt(message)?];
                 said = self.ask(at, Request::Publish { messages, signature: None, timeout_ms: None });
             }
             ("receive", [at]) => said = self.ask(at, Request::Receive { max: 10, lease_ms: ms }),
@@ -530,6 +533,7 @@ scripts!(
     effects_wait_for_their_causes,
     a_group_goes_in_order_and_one_at_a_time,
     a_late_acknowledgement_is_refused,
+    a_publish_that_arrives_after_its_retry_is_a_duplicate,
     limits_refuse_by_name,
     a_message_of_an_erased_event_causes_another_scrub,
     a_new_home_goes_on_from_its_copies,
@@ -539,6 +543,7 @@ scripts!(
     a_former_homes_message_stays_if_it_may_have_been_answered,
     a_message_of_a_home_that_missed_two_moves_joins_the_end_of_its_group,
     an_expiry_neither_hides_a_late_message_nor_moves_an_earlier_one,
+    an_expiry_that_no_home_records_keeps_the_order,
     an_unconfirmed_message_does_not_return_under_a_reused_id,
     an_unconfirmed_message_does_not_outlive_its_queue,
     a_repeated_receive_never_shortens_a_lease,
