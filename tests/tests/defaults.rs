@@ -124,3 +124,49 @@ fn no_password_key_or_payload_is_exposed_unasked() {
     says(cli.run(&["event", "erase", "ann@example.com"]), 3, "would go on naming the ID: fix");
     cli.run(&["event", "erase", "ann@example.com", "--keep-corrections", "--plan"]).ok();
 }
+
+#[test]
+fn pruning_unsets_what_a_sets_files_no_longer_state_and_nothing_else() {
+    let cluster = Cluster::small();
+    let key = tercet_core::signature::SigningKey::from_seed(&[7; 32]).public();
+    let (rights, keys) = (r#", rights = { default = "operator" }"#, format!(r#", keys = ["{key}"]"#));
+    let people = |ann: &str, flags: &[&str]| {
+        let text = format!(r#"account = [{{ name = "ann"{ann} }}, {{ name = "bob" }}]"#);
+        apply(&cluster, &text, &[&["--set", "people"], flags].concat())
+    };
+    let spec = |name: &str| cluster.cli().json(&["get", "account", name])["spec"].take();
+    people(&format!("{rights}{keys}"), &["--prune"]).ok();
+    apply(&cluster, &format!(r#"account = [{{ name = "bob"{rights} }}]"#), &[]).ok();
+
+    people(&keys, &[]).ok();
+    assert_eq!(spec("ann")["rights"]["default"], "operator");
+    people(&keys, &["--prune"]).ok();
+    assert_eq!(
+        [&spec("ann")["rights"]["default"], &spec("bob")["rights"]["default"]],
+        [&json!(null), &json!("operator")]
+    );
+
+    says(people("", &["--prune"]), 3, "`keys` is unset");
+    people("", &["--prune", "--yes"]).ok();
+    assert_eq!(spec("ann")["keys"][0], json!(null));
+    assert!(people("", &["--prune"]).ok().text().contains("nothing to change"));
+}
+
+#[test]
+fn a_device_without_a_key_makes_no_secret_readable() {
+    let cluster = Cluster::small();
+    let (cli, value) = (cluster.cli(), cluster.scratch().join("value"));
+    std::fs::write(&value, "hunter2").unwrap();
+    let set = |name: &str| cli.run(&["secret", "set", name, "--file", value.to_str().unwrap(), "-o", "json"]);
+    cli.run(&["agent", "create", "first"]).ok();
+    let secret = cli.json(&["get", "agent", "default/first"])["spec"]["secret"].take();
+    let device = r#"device = [{ name = "rack", cloud = "aws", agent = "default/rack" }]"#;
+    apply(&cluster, &format!("agent = [{{ name = 'default/rack', secret = {secret} }}]\n{device}"), &[]).ok();
+    assert_eq!(set("default/db").ok().json()["whole"], false);
+
+    let service = r#"service = [{ name = "default/web", tier = "bronze", image = "web:1", secrets = { DB = "db" } }]
+        placement = [{ name = "default/web", devices = ["rack"] }]"#;
+    apply(&cluster, service, &[]).ok();
+    says(set("default/db"), 2, "rack");
+    set("default/other").ok();
+}

@@ -175,7 +175,8 @@ impl Move<'_> {
 
     fn copy(&self, to: &Queue, message: &Message) -> Result<Outgoing, Error> {
         let mut attributes = message.attributes.clone();
-        attributes.retain(|name, _| ![AFTER, ALIASES, DELAY, TTL, DEAD_DELIVERIES, DEAD_ID, DEAD_SOURCE].contains(&&**name));
+        attributes
+            .retain(|name, _| ![AFTER, ALIASES, DELAY, TTL, DEAD_DELIVERIES, DEAD_ID, DEAD_SOURCE].contains(&&**name));
         let id = uuid(&digest(&json!([self.from.name.id(), message.id]).to_string()));
         let data = BASE64_STANDARD.encode(payload(message)?);
         outgoing(to, &id, &attributes, [("datacontenttype", &message.content_type), ("data_base64", &data)])

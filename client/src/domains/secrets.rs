@@ -1,57 +1,24 @@
 //! Sets the values of secrets, so that no single cloud can read them. No call reads a value back. To list or delete secrets, use the objects API with the kind `secret`.
 
 use crate::connection::agreed::Agreed;
-use crate::connection::client::{Client, Patience, Route};
+use crate::connection::client::{Client, Route};
 use crate::connection::error::Error;
 use crate::connection::http::Call;
 use crate::connection::one_cloud::{OneCloud, Reply};
 use crate::register::objects::{Author, Draft};
 use reqwest::Method;
 use serde_json::value::to_raw_value;
-use std::time::Duration;
 use tercet_api::objects::ChangeAnswer;
 use tercet_api::secrets::{Sealing, SetSecretRequest};
 use tercet_core::certificate::TrustBundle;
 use tercet_core::declared::ObjectId;
-use tercet_core::ids::{CloudId, Hash};
+use tercet_core::ids::Hash;
+use tercet_core::quote::shown;
 use tercet_core::register::change::Operation;
 use tercet_core::register::values;
 use tercet_core::roots::Roots;
 use tercet_core::secrets::{SECRET, SaltedValue, SealingKey, SecretSpec, Shares};
 use tercet_sealing::Subject;
-
-/// How long to wait for the third cloud to contradict two that report no sealing keys.
-const OBJECTION: Duration = Duration::from_secs(1);
-
-/// How a value is stored.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Storage {
-    /// Encrypted, under a key that needs the shares of two clouds.
-    Shared,
-    /// Readable by every cloud, as [`NewSecret::whole`] asks.
-    Whole,
-    /// Whole, because a device has no key with which to ask for shares.
-    WholeForKeylessDevice,
-    /// Whole, because the cluster is older than shares, and has not run `tercet secret reshare`.
-    WholeWithoutSealingKeys,
-}
-
-impl Storage {
-    /// Why the value is stored whole, and how to change that. `None` if it is shared.
-    pub fn warning(self) -> Option<&'static str> {
-        match self {
-            Self::Shared => None,
-            Self::Whole => Some("as requested"),
-            Self::WholeForKeylessDevice => Some(
-                "a device's agent has no signing key; follow the advice of `tercet doctor`, and then set a new value",
-            ),
-            Self::WholeWithoutSealingKeys => {
-                Some("the cluster has no sealing keys; run `tercet secret reshare`, and then set a new value")
-            }
-        }
-    }
-}
 
 /// A new value for a secret.
 #[derive(Debug, Clone)]
@@ -60,8 +27,6 @@ pub struct NewSecret {
     id: ObjectId,
     value: SaltedValue,
     shares: Shares,
-    /// How the value is stored; `None` until it is sealed.
-    storage: Option<Storage>,
     /// Whether to store the value unencrypted, so that every cloud can read it and one cloud is enough to fetch it.
     pub whole: bool,
     /// The hash of the version that this value replaces, even if that version is a deletion.
@@ -79,16 +44,7 @@ impl NewSecret {
         let any_spec = serde_json::to_vec(&SecretSpec::new(Hash([0; 32]))).expect("specs are plain JSON");
         tercet_core::needs_of(&id, &any_spec).transpose().map_err(Error::Invalid)?;
         let value = SaltedValue::new(crate::random(), value).map_err(Error::Invalid)?;
-        Ok(Self {
-            id,
-            value,
-            shares: Shares::new(),
-            storage: None,
-            whole: false,
-            replaces: None,
-            after: 0,
-            why: String::new(),
-        })
+        Ok(Self { id, value, shares: Shares::new(), whole: false, replaces: None, after: 0, why: String::new() })
     }
 
     /// The operation that sets the secret, for a dry run. It does not contain the value. After [`Client::seal_secret`]
@@ -103,31 +59,25 @@ impl NewSecret {
 
 #[doc(hidden)]
 impl Client {
-    /// The clouds' sealing keys, and whether a device lacks a key, from a quorum of clouds. The caller verifies the keys.
+    /// The clouds' sealing keys, from a quorum of clouds. The caller verifies them.
     pub async fn agreed_sealing(&self) -> Result<Agreed<Sealing>, Error> {
-        self.quorum("the sealing keys", sealing).await
+        self.quorum("the sealing keys", |cloud| sealing(cloud, None)).await
     }
 
-    /// Encrypts the value and seals its shares, unless it has to be stored whole. No single cloud can influence that decision.
-    pub async fn seal_secret(&self, secret: &mut NewSecret) -> Result<Storage, Error> {
-        if secret.storage.is_none() {
-            secret.storage = Some(if secret.whole { Storage::Whole } else { self.share(secret).await? });
-        }
-        Ok(secret.storage.expect("it was just set"))
+    /// Encrypts the value and seals its shares, unless [`NewSecret::whole`] is set. It fails if the cluster has no sealing keys, or a
+    /// device that needs the value could not fetch its shares.
+    pub async fn seal_secret(&self, secret: &mut NewSecret) -> Result<(), Error> {
+        if secret.whole || !secret.shares.is_empty() { Ok(()) } else { self.share(secret).await }
     }
 
-    /// Sets a secret, and waits as [`Client::change`] does. Call [`Client::seal_secret`] first to learn how it is stored.
+    /// Seals and sets a secret, and waits as [`Client::change`] does.
     pub async fn set_secret(
         &self,
         route: &Route,
         author: &Author,
         mut secret: NewSecret,
     ) -> Result<ChangeAnswer, Error> {
-        if secret.storage.is_none()
-            && let Some(why) = self.seal_secret(&mut secret).await?.warning()
-        {
-            tracing::warn!("{} is stored whole, so every cloud can read it: {why}", secret.id);
-        }
+        self.seal_secret(&mut secret).await?;
         let operations = vec![secret.operation()?];
         let NewSecret { id, value, after, why, .. } = secret;
         let (tenant, name) = id.in_tenant().map_err(Error::Invalid)?;
@@ -138,45 +88,32 @@ impl Client {
         self.submit_change(route, change, &call).await
     }
 
-    async fn share(&self, secret: &mut NewSecret) -> Result<Storage, Error> {
-        let (sealing, roots) = (self.agreed_sealing().await?, self.roots_for_sealing().await?);
+    async fn share(&self, secret: &mut NewSecret) -> Result<(), Error> {
+        let name = secret.id.name.as_str();
+        let sealing = self.quorum("the sealing keys", |cloud| sealing(cloud, Some(name))).await?;
+        let roots = self.roots_for_sealing().await?;
         if let Some(SealingKey { cloud, .. }) = sealing.retired.first() {
             return Err(Error::Invalid(format!(
                 "the root key of {cloud} was replaced, and the old one can open its shares; run `tercet secret reshare` first"
             )));
         }
         if sealing.keys.is_empty() {
-            return self.expect_no_sealing_keys(&roots).await.map(|()| Storage::WholeWithoutSealingKeys);
+            return Err(Error::Invalid("the cluster has no sealing keys; run `tercet secret reshare` first".into()));
         }
-        if sealing.has_keyless_device {
-            return Ok(Storage::WholeForKeylessDevice);
+        if let Some(device) = &sealing.keyless_device {
+            return Err(Error::Invalid(format!(
+                "device {} needs this secret, and cannot fetch it, because its agent has no signing key; follow the advice of \
+                 `tercet doctor` first",
+                shown(device)
+            )));
         }
+
         let (value, key) = tercet_sealing::encrypt(secret.value.value()).map_err(Error::Invalid)?;
         let (_, spec) = values::event(&secret.id.name, &value).map_err(Error::Invalid)?;
         let subject = Subject { fed: roots.fed_id(), secret: &secret.id.name, value_id: &spec.value_id };
         let shares = key.split(&roots, &sealing.keys, subject);
         secret.shares = shares.map_err(|why| Error::Invalid(format!("{why}; run `tercet secret reshare`")))?;
         secret.value = value;
-        Ok(Storage::Shared)
-    }
-
-    /// Fails if any cloud shows sealing keys for all clouds that any of their root keys signed
-    /// (PROTOCOL.md, "The register"). Otherwise a
-    /// Byzantine cloud and a lagging one could agree that there are no keys, and the secret would be stored
-    /// unencrypted.
-    async fn expect_no_sealing_keys(&self, roots: &Roots) -> Result<(), Error> {
-        let is_signed = |sealing: Sealing| {
-            let keys = [sealing.keys, sealing.retired].concat();
-            let has_key = |of: &CloudId| keys.iter().any(|key| key.cloud == *of && key.was_signed(roots));
-            roots.genesis().clouds().all(has_key).then_some(()).ok_or(())
-        };
-        for (cloud, answer) in self.with_patience(Patience::once(OBJECTION)).each_cloud(sealing).await {
-            if answer.is_ok_and(|answer| answer.verify_with(is_signed).is_ok()) {
-                return Err(Error::NoQuorum(format!(
-                    "the clouds disagree on the sealing keys: {cloud} has them, so another lags or lies; see `tercet status`"
-                )));
-            }
-        }
         Ok(())
     }
 
@@ -192,6 +129,6 @@ impl Client {
     }
 }
 
-async fn sealing(cloud: OneCloud) -> Reply<Sealing> {
-    cloud.json(&Call::get(&["v1", "sealing"])).await
+async fn sealing(cloud: OneCloud, secret: Option<&str>) -> Reply<Sealing> {
+    cloud.json(&Call::get(&["v1", "sealing"]).query_if("secret", secret)).await
 }

@@ -247,11 +247,32 @@ impl Renew {
 
         pending::reserve(file.root(), &used)?;
         let done = match &backup {
-            Some(backup) => renewal.restore(backup).await?,
+            Some(backup) => {
+                plan.extend(self.replace_retired_token(&backup.summary, &file, &reports, entropy)?);
+                renewal.restore(backup).await?
+            }
             None => renewal.start_empty()?,
         };
         let recorded = used_epochs::record(file.root(), &file.roots()?, &used);
         Ok(Vec::from_iter([plan].into_iter().chain(recorded).chain([done])).join("\n\n"))
+    }
+
+    /// Keeps a restore of all clouds from reviving a cluster token that was retired before the backup. Returns a message if it acts.
+    fn replace_retired_token(
+        &self,
+        backup: &Summary,
+        file: &ClusterFile,
+        reports: &Reports,
+        entropy: &dyn Entropy,
+    ) -> Result<Option<&'static str>> {
+        let is_lost = |cloud| reports.of(cloud).all(|(_, report)| matches!(report, Report::Silent));
+        if !self.others(file).all(is_lost) || !read_folder(&self.config)?.has_outdated_token(backup) {
+            return Ok(None);
+        }
+
+        let later = backup.trailer.fingerprints.as_ref().map_or(&[][..], |recorded| &recorded.tokens);
+        super::rotate::replace_token(file.root(), backup.fed_id, later, entropy)?;
+        Ok(Some("\n\nWrote a new admin.token. Give it to everyone who needs the cluster token."))
     }
 
     fn others<'a>(&'a self, file: &'a ClusterFile) -> impl Iterator<Item = &'a CloudId> {

@@ -47,8 +47,8 @@ pub struct Tokens {
     /// The hashes of bound values with a valid signature, each with its number of replacements. Whether their tokens are
     /// still valid is checked for each request.
     verified: Mutex<BTreeSet<(Hash, u32)>>,
-    /// `refuse_unbound_tokens`, which is read again when the register has changed.
-    refuses_unbound: Mutex<(watch::Receiver<Agreed>, bool)>,
+    /// `refuse_unbound_tokens`, if it is declared. It is read again when the register has changed.
+    refuses_unbound: Mutex<(watch::Receiver<Agreed>, Option<bool>)>,
     exposed: Mutex<BTreeMap<Hash, Exposed>>,
 }
 
@@ -101,7 +101,10 @@ fn authenticate_for(context: &Context, bearer: &str, replacements: u32) -> Resul
     } else {
         return Ok(Err(UNKNOWN.into()));
     };
-    Ok(if context.tokens.refuses_unbound(&context.api.replica)? { Err(UNBOUND.into()) } else { Ok(caller) })
+
+    // An old token has no bound values, so only the setting refuses it.
+    let is_refused = context.tokens.refuses_unbound(&context.api.replica)?.unwrap_or(bearer.starts_with(PREFIX));
+    Ok(if is_refused { Err(UNBOUND.into()) } else { Ok(caller) })
 }
 
 /// Returns the hash of the cluster token, if an authenticated bearer value belongs to that token. An account may list
@@ -187,15 +190,15 @@ impl Tokens {
     pub fn new(replica: &Replica) -> Self {
         let mut agreed = replica.agreed();
         agreed.mark_changed();
-        Self { verified: Mutex::default(), refuses_unbound: Mutex::new((agreed, false)), exposed: Mutex::default() }
+        Self { verified: Mutex::default(), refuses_unbound: Mutex::new((agreed, None)), exposed: Mutex::default() }
     }
 
-    pub fn refuses_unbound(&self, replica: &Replica) -> Result<bool, Problem> {
+    pub fn refuses_unbound(&self, replica: &Replica) -> Result<Option<bool>, Problem> {
         let (agreed, refuses) = &mut *lock(&self.refuses_unbound);
         if agreed.has_changed().unwrap_or(true) {
             agreed.mark_unchanged();
             let read = replica.read(|view| AuthenticationSpec::current(view.records));
-            *refuses = read.inspect_err(|_| agreed.mark_changed())?.refuse_unbound_tokens;
+            *refuses = read.inspect_err(|_| agreed.mark_changed())?.map(|spec| spec.refuse_unbound_tokens);
         }
         Ok(*refuses)
     }

@@ -92,9 +92,11 @@ async fn an_account_gains_nothing_by_pairing_its_key_with_the_cluster_tokens_has
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_token_that_is_sent_itself_works_and_raises_an_alert_until_it_is_revoked() {
+async fn a_token_that_is_sent_itself_works_only_by_a_setting_and_raises_an_alert_until_it_is_revoked() {
     let clouds = Clouds::administered().await;
     let (token, _) = ann(&clouds, WallMillis(0)).await;
+    assert!(opened(&clouds, &token.to_text()).await.is_empty());
+    clouds.declare("authentication", "cluster", json!({ "refuseUnboundTokens": false })).await;
     assert_eq!(opened(&clouds, &token.to_text()).await, CLOUDS);
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert_eq!(clouds.alerts("gcp-1").await, ["token.ann.laptop.exposed"]);
@@ -176,9 +178,7 @@ async fn a_setting_refuses_every_unbound_token_and_pass() {
     let clouds = Clouds::administered().await;
     let (fed, (token, _)) = (clouds.directory.genesis.fed_id(), ann(&clouds, WallMillis(0)).await);
     let unbound = [token.to_text(), super::fixture::TOKEN.into()];
-    for bearer in &unbound {
-        assert_eq!(opened(&clouds, bearer).await, CLOUDS);
-    }
+    assert_eq!(opened(&clouds, super::fixture::TOKEN).await, CLOUDS);
     let setting = put("authentication", "cluster", &json!({ "refuseUnboundTokens": true }));
     clouds
         .post("aws-1", "/v1/objects", &super::rights::signed(&clouds, 9, vec![setting], false, &[]))

@@ -204,7 +204,8 @@ impl goldenscript::Runner for Script {
                 if let Some(bytes) = fields.remove("bytes").and_then(|bytes| bytes.as_u64()) {
                     fields.insert("payload".into(), json!("x".repeat(bytes as usize)));
                 }
-                let aliases = fields.remove("aliases").and_then(|it| Some(("tercetaliases".into(), it.as_str()?.into())));
+                let aliases =
+                    fields.remove("aliases").and_then(|it| Some(("tercetaliases".into(), it.as_str()?.into())));
                 let mut message = jobs().read(canonical::parse(json!(fields).to_string().as_bytes())?, String::new)?;
                 message.attributes.extend(aliases);
                 let messages = vec![jobs().adopt(message)?];

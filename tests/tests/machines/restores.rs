@@ -85,7 +85,15 @@ fn renew(backup: &str, recovery: &str) -> String {
 fn verdict_on_older_file(command: &str) -> Result<String, String> {
     let mut site = Site::start();
     let access_file = "tercet account create app --right default=operator --context-out app/app.toml";
-    site.ok(&[access_file, &pack("before"), command, access_file, &pack("after")].join("\n"));
+    site.ok(&[
+        "cp .tercet/admin.token first.token",
+        access_file,
+        &pack("before"),
+        command,
+        access_file,
+        &pack("after"),
+    ]
+    .join("\n"));
     eventually("the cloud can be backed up", LIMIT, || site.sh(&backup("backup")));
 
     let [before, after] = ["before", "after"].map(|recovery| {
@@ -105,6 +113,10 @@ fn verdict_on_older_file(command: &str) -> Result<String, String> {
             site.sh(&format!("cp -r app {recovery}-app; tercet --context {recovery}-app/app.toml {submit} --id a; tercet {submit} --id b"))
         });
         assert_eq!(verdict.is_ok(), submitted.is_ok(), "{recovery}: {verdict:?} {submitted:?}");
+
+        // The first token returns only if it was never replaced.
+        let is_first = site.sh("cmp first.token .tercet/admin.token").is_ok();
+        assert_eq!(is_first, !command.contains("rotate token"), "{recovery}");
         verdict
     });
 

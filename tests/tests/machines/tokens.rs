@@ -187,8 +187,11 @@ fn who_follows_the_doctor_is_left_without_old_credentials() {
     );
     cli.run(&["apply", "-f", dir.join("old.json").to_str().unwrap()]).ok();
     write(&dir.join("FILE"), "hunter2");
-    let set = cli.run(&["secret", "set", "default/db", "--file", dir.join("FILE").to_str().unwrap()]).ok();
-    assert!(set.stderr.contains("no sealing keys"), "{}", set.stderr);
+    let file = dir.join("FILE");
+    let set =
+        |more: &[&str]| cli.run(&[&["secret", "set", "default/db", "--file", file.to_str().unwrap()], more].concat());
+    assert!(set(&[]).expect(2).stderr.contains("no sealing keys"));
+    set(&["--whole"]).ok();
     let (api, url) =
         (Api::new(dir), format!("https://{}/v1/status", address(&machines.config, "gcp-1", "client_addr")));
     let status = |token: &str| api.get(&url).token(token).send().status;

@@ -23,7 +23,7 @@ use tercet_core::quote::{Command, abridge, inert};
 use tercetd_host::config::{ClusterFile, NodeSection, read_json};
 use tercetd_host::env::Entropy;
 use tercetd_host::keys::{ADMIN_TOKEN, NEXT_ADMIN_TOKEN, PREVIOUS_ADMIN_TOKEN, admin_tokens, load_token};
-pub(super) use token::REVOKE;
+pub(super) use token::{REVOKE, replace_token};
 
 /// What is rotated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]

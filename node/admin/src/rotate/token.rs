@@ -6,7 +6,7 @@ use crate::machines::copying_files;
 use anyhow::Result;
 use std::path::Path;
 use tercet_api::credentials::{NextKeys, Update};
-use tercet_core::ids::{CloudId, FedId};
+use tercet_core::ids::{CloudId, FedId, Hash};
 use tercetd_host::config::NodeSection;
 use tercetd_host::env::Entropy;
 use tercetd_host::keys::admin_tokens::{self, PUBLIC_FILES, TOKEN_FILES};
@@ -17,6 +17,21 @@ use tercetd_host::keys::{
 /// What to do if an account has the old token. `tercetd up` gives it to admin, as `first`. The nodes do not report the name.
 pub(crate) const REVOKE: &str = "Revoke the old token of that account: find its name with `tercet token list --account ACCOUNT`, and run \
     `tercet token revoke NAME --account ACCOUNT`. After `tercetd up`, that is `tercet token revoke first --account admin`.";
+
+/// Replaces all tokens of a folder whose nodes do not run. `later` are tokens of the cluster that the folder has missed.
+pub(crate) fn replace_token(root: &Path, fed: FedId, later: &[Hash], entropy: &dyn Entropy) -> Result<()> {
+    let ended = admin_tokens::load_all(root)?.into_iter().map(|token| token.hash);
+    let ended = Vec::from_iter(ended.chain(later.iter().copied()).map(|hash| hash.to_string()));
+
+    keys::make_token(&root.join(ADMIN_TOKEN), fed, entropy)?;
+    for file in [NEXT_ADMIN_TOKEN, PREVIOUS_ADMIN_TOKEN] {
+        files::remove(&root.join(file))?;
+    }
+    admin_tokens::publish(root)?;
+
+    // This comes last, because it makes the folder count as current.
+    crate::newer::retire(root, ended)
+}
 
 /// The folder of `cluster.toml`, and its federation.
 pub(super) struct Token<'a>(pub &'a Path, pub FedId);

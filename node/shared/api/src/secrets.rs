@@ -92,8 +92,11 @@ pub struct Sealing {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(feature = "schemas", schema(value_type = Vec<serde_json::Value>))]
     pub retired: Vec<SealingKey>,
-    /// Whether the register has a device whose agent has no public key. Such a device cannot fetch shares.
+    /// Whether there is a `keylessDevice`.
     pub has_keyless_device: bool,
+    /// A device that runs a service with the secret that was asked about, and whose agent has no public key. It cannot fetch shares.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keyless_device: Option<String>,
 }
 
 /// Gives a node the private keys of its cloud. It has no `Debug`, so that it cannot be logged.

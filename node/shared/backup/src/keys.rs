@@ -168,10 +168,8 @@ impl Folder {
         let mut notes = Vec::from_iter(self.root_note(backup));
         match &backup.trailer.fingerprints {
             None => notes.push("The backup does not record its TLS authorities, so they were not compared.".into()),
-            Some(recorded) if !self.knows_token(&recorded.tokens) => notes.push(
-                "The nodes did not accept this admin.token at the backup. Restored nodes accept only this one; if it was replaced, \
-                 run `tercetd rotate token --all` again."
-                    .into(),
+            Some(_) if self.has_outdated_token(backup) => notes.push(
+                "This admin.token was replaced before the backup, so a restore of all clouds makes a new one.".into(),
             ),
             Some(_) => {}
         }
@@ -225,9 +223,12 @@ impl Folder {
         (!keys.sealing.iter().all(is_here)).then(|| note.into())
     }
 
-    fn knows_token(&self, accepted: &[Hash]) -> bool {
+    /// Whether the folder's cluster token had been replaced when the backup was taken.
+    pub fn has_outdated_token(&self, backup: &Summary) -> bool {
+        let Some(recorded) = &backup.trailer.fingerprints else { return false };
+
         let own = ["admin.token", "admin.token.previous"].map(|name| PublicToken::of(self.text(name).trim()).hash);
-        accepted.iter().any(|hash| own.contains(hash) || self.has_retired(&hash.to_string()))
+        !recorded.tokens.iter().any(|hash| own.contains(hash) || self.has_retired(&hash.to_string()))
     }
 
     /// Whether a rotation in this folder has ended the authority or the token with this fingerprint.

@@ -200,3 +200,5 @@ pub const INDEX_SINCE: u32 = 13;
 /// From this version of the register rules, only an acknowledgement releases the messages that name a message in `after`, and a
 /// queue with targets has no default TTL.
 pub const SAFE_QUEUES_SINCE: u32 = 13;
+/// From this version of the register rules, a set lists the fields that its files have stated.
+pub const STATED_FIELDS_SINCE: u32 = 13;

@@ -140,10 +140,10 @@ impl BoundValue {
 }
 
 impl AuthenticationSpec {
-    /// The cluster's current token settings, or the defaults if none are declared.
-    pub fn current(records: &dyn Records) -> Result<Self, Fatal> {
+    /// The cluster's current token settings, if any are declared.
+    pub fn current(records: &dyn Records) -> Result<Option<Self>, Fatal> {
         let object = super::object(records, &ObjectId::new(AUTHENTICATION, super::accounts::CLUSTER))?;
-        Ok(object.and_then(|object| serde_json::from_slice(&object.spec?).ok()).unwrap_or_default())
+        Ok(object.and_then(|object| serde_json::from_slice(&object.spec?).ok()))
     }
 }
 

@@ -106,6 +106,12 @@ impl Cluster<'_> {
     pub async fn find_losses(&self, steps: &mut [Step]) {
         let marked = iter(steps).for_each_concurrent(AT_ONCE, |step| async move {
             step.losses = self.client.edit_losses(step).await;
+            for loss in
+                step.unset.iter().map(|field| format!("`{field}` is unset, because the files no longer state it"))
+            {
+                step.losses.observed.push(loss.clone());
+                step.losses.all.push(loss);
+            }
         });
         marked.await;
     }

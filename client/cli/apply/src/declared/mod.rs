@@ -91,7 +91,7 @@ pub struct FileArgs {
     /// Record the objects as members of this set, for --prune
     #[arg(long, value_name = "NAME")]
     set: Option<String>,
-    /// Delete the set's objects that are no longer in the files
+    /// Delete the set's objects, and unset their fields, that are no longer in the files
     #[arg(long, requires = "set")]
     prune: bool,
     /// Restore the saved output of `tercet get -o json`: ignore its versions, and skip secrets, erasures, cancellations and what the clouds decide

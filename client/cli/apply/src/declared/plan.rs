@@ -31,11 +31,13 @@ pub struct Step {
     pub makes: Vec<&'static str>,
     /// Empty until [`Cluster::find_losses`](super::Cluster::find_losses).
     pub losses: Losses,
+    /// The fields that pruning unsets, and whose removal counts as a loss.
+    pub unset: Vec<String>,
 }
 
 impl From<Edit> for Step {
     fn from(edit: Edit) -> Self {
-        Self { edit, line: 0, makes: Vec::new(), losses: Losses::default() }
+        Self { edit, line: 0, makes: Vec::new(), losses: Losses::default(), unset: Vec::new() }
     }
 }
 

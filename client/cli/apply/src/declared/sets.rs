@@ -1,26 +1,28 @@
 //! `--set` and `--prune`. A `set` object lists what was applied under its name. Pruning deletes, with the user's own rights, the
-//! members that the files no longer have.
+//! members that the files no longer have, and unsets the fields that they no longer state.
 
-use super::file::Entry;
+use super::file::{Entry, Field, Wrong};
 use super::kinds::TENANT;
 use super::plan::Step;
+use super::sources::place;
 use super::{AccountArgs, Cluster, Plan, accounts, adopt::Left};
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use tercet::Agreed;
 use tercet::objects::key_path;
 use tercet::plan::{Action, Edit};
 use tercet::terminal::grouped;
-use tercet_api::kinds::Spec;
+use tercet_api::kinds::{Spec, Type, find};
 use tercet_api::objects::{MAX_OBJECTS, Object};
 use tercet_cli_kit::exit::Failure;
 use tercet_core::accounts::{ACCOUNT, ADMINISTRATORS};
+use tercet_core::billing::CUSTOMER;
 use tercet_core::declared::{Needs, ObjectId, Writers};
 use tercet_core::ids::TenantId;
 use tercet_core::register::motion;
 use tercet_core::secrets::SECRET;
 use tercet_core::services::kind::{MOVE, PLACEMENT, ROLLOUT, SERVICE};
-use tercet_core::sets::{SET, SetSpec};
+use tercet_core::sets::{Fields, SET, SetSpec};
 use tercet_core::tenants::SEED;
 use tercet_core::wire::sha256;
 
@@ -58,6 +60,12 @@ impl Cluster<'_> {
         let is_member = |id: &ObjectId| !NEVER_PRUNED.contains(&id.kind.as_str());
         let mut wanted: BTreeSet<ObjectId> = entries.iter().map(|entry| entry.id.clone()).filter(is_member).collect();
         let listed = before.as_deref().map(members).transpose()?.unwrap_or_default();
+        let in_files = BTreeMap::from_iter(entries.iter().map(|entry| (&entry.id, stated(entry))));
+        if prune {
+            let shortened = Vec::from_iter(entries.iter().filter_map(|entry| with_unset_fields(entry, &listed)));
+            self.unset_fields(plan, shortened, before.as_ref().map_or(0, |set| set.height)).await?;
+        }
+
         let former: Vec<ObjectId> = listed.ids().filter(|id| is_member(id) && !wanted.contains(id)).collect();
         // The set is written whenever a member is created, so that `is_another` can compare heights.
         let creates = plan.steps.iter().any(|step| wanted.contains(&step.id) && step.action() == Action::Create);
@@ -88,10 +96,48 @@ impl Cluster<'_> {
         if kept > 0 {
             tercet::tell!("note: {id} has {} more than these files; --prune deletes them", grouped(kept));
         }
-        let after: SetSpec = wanted.into_iter().collect();
+
+        // Without pruning, a field stays listed, so that a later run still unsets it.
+        let fields = |id: &ObjectId| {
+            let earlier = listed.stated(id).filter(|_| !prune || !in_files.contains_key(id));
+            Fields::from_iter(in_files.get(id).into_iter().chain(earlier).flatten().cloned())
+        };
+        let after: SetSpec = wanted.iter().map(|id| (id.clone(), fields(id))).collect();
         if creates || after != listed {
             plan.steps.push(Edit::new(id, before, json!(after).as_object().cloned()).into());
         }
+        Ok(())
+    }
+
+    /// Plans these entries again, each of which unsets the fields that come with it.
+    async fn unset_fields(
+        &self,
+        plan: &mut Plan,
+        entries: Vec<(Entry, Fields)>,
+        set_height: u64,
+    ) -> Result<(), Failure> {
+        let objects = self.objects_of(&Vec::from_iter(entries.iter().map(|(entry, _)| &entry.id))).await?;
+        let mut steps = BTreeMap::new();
+        for ((entry, unset), object) in entries.into_iter().zip(objects) {
+            let Some(object) = object.filter(|object| object.spec.is_some()) else { continue };
+            if self.is_another(&entry.id, &object, set_height).await? {
+                continue;
+            }
+
+            let refuse = |wrong: Wrong| Failure::new(wrong.code, place(plan.file.as_ref(), wrong.line, &wrong.why));
+            let Some(mut step) = Step::put(&entry, Some(object)).map_err(refuse)? else { continue };
+            let is_loss = |field: &&String| entry.id.kind == CUSTOMER || ["keys", "tokens"].contains(&field.as_str());
+            step.unset = unset.iter().filter(is_loss).cloned().collect();
+            steps.insert(entry.id, step);
+        }
+
+        for step in &mut plan.steps {
+            if let Some(again) = steps.remove(&step.id) {
+                *step = again;
+            }
+        }
+        plan.unchanged -= steps.len();
+        plan.steps.extend(steps.into_values());
         Ok(())
     }
 
@@ -173,6 +219,28 @@ fn set_id(name: &str, entries: &[Entry], is_administrator: bool) -> Result<Objec
         Some(tenant) => Ok(ObjectId::new(SET, format!("{tenant}/{name}"))),
         None => Err(Failure::usage(format!("the files do not belong to one tenant; write --set TENANT/{name}"))),
     }
+}
+
+/// The fields that an entry names, in the descriptor's spelling.
+fn stated(entry: &Entry) -> Fields {
+    let field = |name: &String| find(&entry.id.kind)?.field(name).ok();
+    entry.fields.keys().filter_map(field).map(|field| field.name.to_owned()).collect()
+}
+
+/// If the set's files no longer state some fields of an entry: an entry that unsets them, and their names.
+fn with_unset_fields(entry: &Entry, listed: &SetSpec) -> Option<(Entry, Fields)> {
+    let (kind, mut entry, mut unset) = (find(&entry.id.kind)?, entry.clone(), Fields::new());
+    for name in listed.stated(&entry.id)? - &stated(&entry) {
+        let value = match kind.field(&name) {
+            Ok(field) if field.is_generated && matches!(field.ty, Type::List(_)) => json!([]),
+            Ok(field) if !field.is_generated && !field.is_required => Value::Null,
+            // An object cannot be without the others.
+            _ => continue,
+        };
+        entry.fields.insert(name.clone(), Field { line: entry.line, value });
+        unset.insert(name);
+    }
+    (!unset.is_empty()).then_some((entry, unset))
 }
 
 fn members(set: &Object) -> Result<SetSpec, Failure> {

@@ -198,7 +198,7 @@ fn keys_and_secrets(seen: &Observed, declared: &Declared) -> Vec<(String, Fix)> 
     });
     let sealing = declared.lacks_sealing_keys.then(|| {
         let fix = Fix::new("with all three root keys", seen.tercet("secret reshare"));
-        ("the clouds have no sealing keys, so each can read every new secret".to_owned(), fix)
+        ("the clouds have no sealing keys, so no secret can be encrypted".to_owned(), fix)
     });
     let secrets = declared
         .whole_secrets

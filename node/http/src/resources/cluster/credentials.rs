@@ -43,7 +43,7 @@ pub fn routes() -> Routes {
 #[utoipa::path(get, path = "/v1/credentials", tag = "credentials", responses((status = 200, body = TokenStatus)))]
 pub async fn status(State(context): State<Arc<Context>>, caller: Caller) -> Result<Json<TokenStatus>, Problem> {
     let (mut status, mut token) = (TokenStatus::default(), ClusterToken::default());
-    status.refuses_unbound = context.tokens.refuses_unbound(&context.api.replica)?;
+    status.refuses_unbound = context.tokens.refuses_unbound(&context.api.replica)? == Some(true);
     (token.unbound, token.on_disk) = (context.admin_tokens.is_any_unbound(), context.admin_tokens.is_on_disk());
     status.cluster_token = matches!(caller, Caller::Administrator(_)).then_some(token);
     Ok(Json(status))

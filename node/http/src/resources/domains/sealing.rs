@@ -2,7 +2,7 @@
 
 use crate::Context;
 use crate::error::Problem;
-use crate::request::read_json;
+use crate::request::{Search, read_json};
 use crate::rights::Caller;
 use crate::routes::{Routes, routes};
 use axum::Json;
@@ -15,19 +15,19 @@ use tercet_api::secrets::{InstallSealingKeys, Sealing};
 use tercet_core::agents::{AGENT, AgentDefinition};
 use tercet_core::alerts::Severity;
 use tercet_core::declared::ObjectId;
-use tercet_core::ids::CloudId;
+use tercet_core::ids::{CloudId, TenantId};
 use tercet_core::records::{Fatal, Records};
 use tercet_core::register;
 use tercet_core::rejection::Code;
 use tercet_core::secrets::{RESHARE, ReshareSpec, SEALING_KEY, SECRET, SealingKey, SecretSpec, Share};
-use tercet_core::services::DeviceDefinition;
-use tercet_core::services::kind::DEVICE;
+use tercet_core::services::kind::{DEVICE, PLACEMENT, SERVICE};
+use tercet_core::services::{DeviceDefinition, PlacementSpec, ServiceDefinition};
 use tercet_sealing::{PrivateKey, Subject};
 use tercetd_federation::domains::services::fleet::spec;
 
 const MAX_INSTALL_BYTES: usize = 4 << 10;
-/// How many devices are read under one lock of the applied state.
-const DEVICES_AT_ONCE: usize = 256;
+/// How many services are read under one lock of the applied state.
+const SERVICES_AT_ONCE: usize = 256;
 /// How often a node checks that it has its cloud's current key.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 
@@ -35,14 +35,32 @@ pub fn routes() -> Routes {
     routes![get(Account), install(Account): [BadSignature, Forbidden]]
 }
 
-/// Returns the clouds' public keys for secrets, and whether a device needs whole values.
-#[utoipa::path(get, path = "/v1/sealing", tag = "secrets", responses((status = 200, body = Sealing)))]
-pub async fn get(State(context): State<Arc<Context>>) -> Result<Json<Sealing>, Problem> {
+#[derive(Debug, serde::Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct SealingSearch {
+    /// A secret, as `TENANT/NAME`.
+    secret: Option<String>,
+}
+
+/// Returns the clouds' public keys for secrets, and a device that could not fetch the shares of a secret.
+#[utoipa::path(
+    get, path = "/v1/sealing", tag = "secrets", params(SealingSearch), responses((status = 200, body = Sealing)),
+)]
+pub async fn get(
+    State(context): State<Arc<Context>>,
+    caller: Caller,
+    Search(search): Search<SealingSearch>,
+) -> Result<Json<Sealing>, Problem> {
     let (mut sealing, certificates) = (Sealing::default(), certificates(&context)?);
     check_own_key(&context, &certificates);
     let roots = context.api.federation.members().roots();
     (sealing.keys, sealing.retired) = certificates.into_iter().partition(|key| key.verifies(&roots));
-    sealing.has_keyless_device = has_keyless_device(&context)?;
+
+    if let Some(secret) = search.secret.map(|name| ObjectId::new(SECRET, name)).filter(|id| caller.sees(id)) {
+        let (tenant, name) = secret.in_tenant().map_err(Problem::invalid)?;
+        sealing.keyless_device = keyless_device(&context, &tenant, name)?.map(|device| device.name);
+        sealing.has_keyless_device = sealing.keyless_device.is_some();
+    }
     Ok(Json(sealing))
 }
 
@@ -149,23 +167,38 @@ fn check_own_key(context: &Context, certificates: &[SealingKey]) {
     context.api.replica.local_alerts().set("node.sealing-key", "missing", Severity::High, lacks.then_some(message));
 }
 
-fn has_keyless_device(context: &Context) -> Result<bool, Fatal> {
-    let mut after = None;
+/// A device without a key on which a service with this secret is placed.
+fn keyless_device(context: &Context, tenant: &TenantId, secret: &str) -> Result<Option<ObjectId>, Fatal> {
+    let (prefix, mut after) = (ObjectId::new(SERVICE, format!("{tenant}/")), None);
     loop {
-        let (is_found, last) = context.api.replica.read(|view| {
-            let mut page = register::objects(view.records, Some(DEVICE), after.as_ref(), DEVICES_AT_ONCE)?;
+        let (found, last) = context.api.replica.read(|view| {
+            let mut page = register::objects_under(view.records, &prefix, after.as_ref(), SERVICES_AT_ONCE)?;
             for (id, _) in &page {
-                if is_keyless(view.records, id)? {
-                    return Ok((true, None));
+                if let Some(device) = keyless_device_of(view.records, id, secret)? {
+                    return Ok((Some(device), None));
                 }
             }
-            Ok((false, page.pop().map(|(id, _)| id)))
+            Ok((None, page.pop().map(|(id, _)| id)))
         })?;
         if last.is_none() {
-            return Ok(is_found);
+            return Ok(found);
         }
         after = last;
     }
+}
+
+fn keyless_device_of(records: &dyn Records, service: &ObjectId, secret: &str) -> Result<Option<ObjectId>, Fatal> {
+    if !spec::<ServiceDefinition>(records, service)?.is_some_and(|it| it.secret_names().contains(secret)) {
+        return Ok(None);
+    }
+
+    let placement = spec::<PlacementSpec>(records, &ObjectId::new(PLACEMENT, &service.name))?;
+    for device in placement.into_iter().flat_map(|it| it.devices).map(|it| ObjectId::new(DEVICE, it.as_str())) {
+        if is_keyless(records, &device)? {
+            return Ok(Some(device));
+        }
+    }
+    Ok(None)
 }
 
 /// Whether a device's agent has no signing key. A device without an agent fetches no secrets, so it does not count.

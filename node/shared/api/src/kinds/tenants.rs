@@ -125,9 +125,13 @@ const AUTHENTICATION: Kind = Kind::of::<AuthenticationSpec>(
     Scope::Single(accounts::CLUSTER),
     "Which tokens the clouds accept.",
 )
-.fields(&[Field::new("refuse_unbound_tokens", Bool, "Accept only values that are bound to the receiving cloud.")
-    .default("false")])
-.on_delete("the clouds accept unbound tokens again")
+.fields(&[Field::new(
+    "refuse_unbound_tokens",
+    Bool,
+    "Whether old tokens are refused too. With false, even a token that is sent itself is accepted.",
+)
+.default("true")])
+.on_delete("the clouds accept old tokens, but no other token that is sent itself")
 .on_change(authentication_effects);
 
 const ADMINISTRATORS: Kind =
@@ -193,9 +197,8 @@ fn confirmers_effects(change: &Transition<'_>) -> Vec<String> {
 fn authentication_effects(change: &Transition<'_>) -> Vec<String> {
     let refuses = change.after.is_some_and(|spec| spec.get("refuseUnboundTokens") == Some(&Value::Bool(true)));
     let effect = "the old tokens that `tercet doctor` lists stop working, and so do programs that send a token itself";
-    let accepts =
-        change.updated("refuseUnboundTokens").filter(|_| !refuses).map(|_| "the clouds accept unbound tokens again");
-    refuses.then_some(effect).or(accepts).into_iter().map(String::from).collect()
+    let effect = if refuses { effect } else { "the clouds accept unbound tokens again" };
+    change.after.map(|_| effect.to_owned()).into_iter().collect()
 }
 
 fn administrators_effects(change: &Transition<'_>) -> Vec<String> {

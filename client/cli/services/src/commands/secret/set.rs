@@ -27,8 +27,7 @@ A value has 1 byte to 64 KiB and cannot be read back. If it is one line of text,
 exactly. Every run makes a new version, which starts a rollout of the services that use the secret. No option takes the value itself, \
 because other users of a machine can read a command's arguments.
 
-The value is encrypted, and only two clouds together can decrypt it. It is stored whole instead, with a warning, while a device has no \
-signing key or an older cluster has not run `tercet secret reshare`.")]
+The value is encrypted, and only two clouds together can decrypt it.")]
 pub struct Set {
     /// TENANT/NAME
     #[arg(value_name = "SECRET")]
@@ -64,7 +63,7 @@ pub async fn run(globals: &Globals, command: &Set) -> Result<(), Failure> {
     let advice = if version > 1 { Advice::of_secret(&cluster, &id.name).await } else { Advice::default() };
     let (author, mut change) = (command.change.account.author(&cluster.context)?, None);
     secret.whole = command.whole;
-    let warning = cluster.client.seal_secret(&mut secret).await?.warning();
+    cluster.client.seal_secret(&mut secret).await?;
     if command.change.plan {
         check_plan(&cluster, &author, vec![secret.operation()?]).await?;
     } else {
@@ -76,13 +75,13 @@ pub async fn run(globals: &Globals, command: &Set) -> Result<(), Failure> {
     }
     advice.tell(!command.change.plan);
     let is = if command.change.plan { "would be" } else { "is" };
-    if let Some(why) = warning {
-        tercet::tell!("warning: {id} {is} stored whole, so every cloud can read it: {why}");
+    if command.whole {
+        tercet::tell!("warning: {id} {is} stored whole, so every cloud can read it");
     }
     if globals.is_json() {
         let planned = command.change.plan;
         return output::json(
-            &json!({ "name": id.name, "version": version, "planned": planned, "change": change, "whole": warning.is_some() }),
+            &json!({ "name": id.name, "version": version, "planned": planned, "change": change, "whole": command.whole }),
         );
     }
     output::print(&format!("{id} {is} at version {version}"))
