@@ -108,7 +108,6 @@ class Tercet(Store):
     def height(self) -> int:
         """The number of blocks in the register."""
         tls = ssl.create_default_context(cafile=self._folder / "ca/client.pem")
-        token = {"Authorization": "Bearer " + (self._folder / "admin.token").read_text().strip()}
-        requests = [urllib.request.Request(f"https://{it.address}:7200/metrics", headers=token) for it in self.nodes]
+        requests = [urllib.request.Request(f"https://{it.address}:7200/metrics") for it in self.nodes]
         metrics = "".join(get(request, tls) for request in requests)
         return max(map(int, re.findall(r"^tercet_register_height (\d+)", metrics, re.MULTILINE)))

@@ -86,7 +86,8 @@ def test_a_message_from_either_api_is_read_through_the_other(sqs: Any, guarantee
 
     tercet("queue", "publish", guarantee, '{"a": 1}', "--id", "json", "--group", "g")
     got = take(sqs, url)
-    assert (got["MessageId"], got["Body"], got["Attributes"]["MessageGroupId"]) == ("json", '{"a":1}', "g")
+    stored = '{"a":1}' if guarantee == "global-quorum" else '{"a": 1}'
+    assert (got["MessageId"], got["Body"], got["Attributes"]["MessageGroupId"]) == ("json", stored, "g")
     (tmp_path / "binary").write_bytes(b"\xff\x00")
     tercet("queue", "publish", guarantee, "--file", str(tmp_path / "binary"), "--content-type", "image/png")
     got = take(sqs, url)

@@ -83,10 +83,18 @@ impl Api {
 
     pub fn request(&self, method: &str, url: &str) -> Request<'_> {
         let method = reqwest::Method::from_bytes(method.as_bytes()).expect("a method");
-        let cloud = self.clouds.iter().find(|(node, ..)| url.starts_with(node));
+        let cloud = self.clouds.iter().find(|(node, ..)| url.starts_with(node)).or_else(|| self.ask_for_cloud(url));
         let bound = SecretToken::read(&self.token).zip(cloud);
         let bound = bound.map(|(token, (_, cloud, replaced))| token.bind(cloud, *replaced).to_text());
         Request { api: self, builder: self.client.request(method, url), token: bound.or(Some(self.token.clone())) }
+    }
+
+    /// The cloud of a node that the context does not list.
+    fn ask_for_cloud(&self, url: &str) -> Option<&(String, CloudId, u32)> {
+        let health = reqwest::Url::parse(url).ok().filter(|_| !self.clouds.is_empty())?.join("/health").ok()?;
+        let reply = Request { api: self, builder: self.client.get(health), token: None }.try_send().ok()?;
+        let health: Value = serde_json::from_str(&reply.text()).ok()?;
+        self.clouds.iter().find(|(_, cloud, _)| health["cloud"] == cloud.as_str())
     }
 }
 

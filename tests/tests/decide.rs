@@ -18,7 +18,7 @@ fn an_operator_sees_who_votes_for_what_and_records_which_content_holds() {
     };
     // One cloud hears of one content while the others are down, and they of another one while it is.
     ["azure-1", "gcp-1"].iter().for_each(|node| cluster.kill(node));
-    let lonely = submit("aws", "2", &[]);
+    let lonely = submit("aws", "2", &["--wait", "none"]);
     what_makes_a_repetition_safe_can_be_pasted(&cluster, &lonely);
     cluster.kill("aws-1");
     for node in ["azure-1", "gcp-1"] {
@@ -90,6 +90,6 @@ fn what_makes_a_repetition_safe_can_be_pasted(cluster: &Cluster, content: &str) 
     let (_, key) = missed.stderr.split_once("the key to retry with: ").expect("it names the key");
     let (key, _) = key.split_once(" (").unwrap();
     let context = tercet_core::quote::word(cluster.data_dir().join("context.toml"));
-    let again = pasted(&format!("tercet --context {context} event submit {key} --payload 2 --at aws"));
+    let again = pasted(&format!("tercet --context {context} event submit {key} --payload 2 --at aws --wait none"));
     assert!(again.contains("it already existed") && again.contains(content), "{again}");
 }

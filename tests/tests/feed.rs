@@ -74,7 +74,7 @@ fn a_cut_comes_by_time_with_corrections_after_their_events_and_resumes_anywhere(
     }
 
     // The correction was waiting for the payment, and would now belong before the cursor.
-    cli.run(&["event", "erase", "pay", "--source", "/shop", "--tenant", "pay"]).ok();
+    cli.run(&["event", "erase", "pay", "--source", "/shop", "--tenant", "pay", "--keep-corrections"]).ok();
     assert_eq!(ids(&read(&["--from", cursor(&all[2])])), ["refund", "untimed", "erased"]);
     let back = cli.run(&["event", "feed", "--tenant", "pay", "--from", cursor(&all[1]), "-o", "json"]).expect(3);
     let back: Value = serde_json::from_str(&back.stderr).unwrap();
@@ -300,6 +300,10 @@ fn a_reader_of_outcomes_gets_each_confirmation_and_rejection_once_through_kills_
         arguments.extend(["--cloud", CLOUDS[part % 3]]);
         arguments.extend(read.last().into_iter().flat_map(|last| ["--from", cursor(last)]));
         let reader = liar.cli.start(&arguments);
+        let items = || Vec::<Value>::from_iter(reader.output().lines().filter_map(|it| serde_json::from_str(it).ok()));
+        let wait_for = |count: usize| {
+            eventually("the outcomes", LIMIT, || check(items().len() >= count, || format!("{} items", items().len())))
+        };
 
         let ids = Vec::from_iter((part * PART_SIZE..(part + 1) * PART_SIZE).map(|n| format!("pay-{n}")));
         import_with(&cluster, &["--tenant", "pay"], ids.iter().map(|id| json!({ "id": id, "data": { "cents": 1 } })));
@@ -310,6 +314,8 @@ fn a_reader_of_outcomes_gets_each_confirmation_and_rejection_once_through_kills_
             0 => liar.replace(r#"\{"position":[^}]*\},"#, " "),
             1 => liar.replace(r#""reject""#, r#""confirm""#),
             2 => {
+                // A decision that only gcp holds would be lost with its disks.
+                wait_for((part + 1) * PART_SIZE - read.len());
                 liar.tell("");
                 renew(&mut cluster, "gcp");
             }
@@ -319,9 +325,8 @@ fn a_reader_of_outcomes_gets_each_confirmation_and_rejection_once_through_kills_
 
         // The reader is killed inside a cut: its consumer has processed only some of what it has printed.
         let wanted = if part + 1 == PARTS { PARTS * PART_SIZE } else { (part + 1) * PART_SIZE - 333 };
-        let items = || Vec::<Value>::from_iter(reader.output().lines().filter_map(|it| serde_json::from_str(it).ok()));
         let missing = wanted - read.len();
-        eventually("the outcomes", LIMIT, || check(items().len() >= missing, || format!("{} items", items().len())));
+        wait_for(missing);
         read.extend(items().into_iter().take(missing));
     }
 

@@ -66,7 +66,8 @@ fn a_plan_counts_the_backlog_of_a_removed_target() {
     cli.run(&["queue", "publish", "shop/jobs", "1"]).ok();
     let causes = |verb: &str, targets: &str| {
         let file = written(&cluster, "next.toml", &format!("[[queue]]\nname = 'shop/jobs'\ntargets = {targets}"));
-        cli.run(&[verb, "-f", &file, "-o", "json", "--cloud", "gcp"]).json()["objects"][0]["causes"].take()
+        let consent: &[&str] = if verb == "apply" { &["--yes"] } else { &[] };
+        cli.run(&[&[verb, "-f", &file, "-o", "json", "--cloud", "gcp"], consent].concat()).json()["objects"][0]["causes"].take()
     };
     let loses = |cloud: &str| format!("{cloud} loses its unacknowledged messages: 1, according to gcp");
     assert_eq!(causes("apply", "['aws', 'gcp']"), json!(["the backlog of any other cloud is dropped", loses("azure")]));

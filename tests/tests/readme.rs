@@ -193,7 +193,7 @@ fn the_tutorial_runs_as_typed_through_the_loss_of_a_cloud() {
         "starts with token",
         "is done",
         "exit code 5",
-        "sending {\"to\":\"ann\"}",
+        "sending {\"to\": \"ann\"}",
         "SEALED",
         "VERIFIED",
         "waits for a confirmation",
@@ -203,7 +203,7 @@ fn the_tutorial_runs_as_typed_through_the_loss_of_a_cloud() {
         "order-2",
         "FINAL",
         "elected without azure",
-        "sending {\"to\":\"bob\"}",
+        "sending {\"to\": \"bob\"}",
         "SEALED",
     ];
     // The tutorial leaves no key or token where git would stage it.
@@ -216,7 +216,7 @@ fn the_tutorial_runs_as_typed_through_the_loss_of_a_cloud() {
 #[test]
 fn after_the_readme_the_tutorial_runs_twice_on_the_same_cluster() {
     let tutorial = script(&["docs/start/tutorial.md"]);
-    let expected = [r#"sending {"to":"ann"}"#, "confirm   tom", "azure.down", r#"sending {"to":"bob"}"#];
+    let expected = [r#"sending {"to": "ann"}"#, "confirm   tom", "azure.down", r#"sending {"to": "bob"}"#];
     run(&[readmes_payment(), tutorial.clone(), tutorial].join("\n"), &[expected, expected].concat());
 }
 

@@ -57,8 +57,10 @@ fn the_description_is_valid_and_a_generated_client_submits_waits_and_reads() {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("stock/use_client.py");
     let context = tercet_tests::cluster::read_context(&data);
     let file = |key: &str| data.join(context[key].as_str().expect("a path"));
+    let token = folder.join("token");
+    std::fs::write(&token, cluster.cli().run(&["token", "show", "--cloud", "gcp"]).ok().stdout).unwrap();
     let mut used = Command::new(&python);
-    used.arg(script).arg(&folder).arg(url).args([file("token_file"), file("ca")]).arg("stock");
+    used.arg(script).arg(&folder).arg(url).args([token, file("ca")]).arg("stock");
     let output = succeeds(&mut used);
     assert!(["FINAL\n", "SEALED\n"].map(str::as_bytes).contains(&output.stdout.as_slice()), "{output:?}");
 }

@@ -535,6 +535,7 @@ fn published_decisions_get_the_verdicts_of_the_independent_verifier() {
             let file = write(folder.path(), name, &hex::decode(vector["bytes"].as_str().unwrap()).unwrap());
             let mut args = vec!["verify", &file, "--trust", &trust, "-o", "json"];
             args.extend(keys.iter().flat_map(|key| ["--confirmer", key.as_str().unwrap()]));
+            args.extend(vector["kind"].as_str().into_iter().flat_map(|kind| ["--expect", kind]));
             let (out, _) = run(folder.path(), &args, code);
             if code == OK {
                 let shown: serde_json::Value = serde_json::from_str(&out).unwrap();

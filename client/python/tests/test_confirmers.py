@@ -7,6 +7,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import pytest
 from conftest import Proxy, eventually, unique
@@ -67,12 +68,13 @@ def test_confirmers_decide_from_their_access_files_and_an_outsider_checks_who(pr
         gcp.reject(bad)
 
     trust = verify.load_trust(Path(os.environ["TERCET_CONTEXT"]).with_name("trust.json"))
-    for event, kind, reason in ((good, "confirmed", 'ü "\n\x1b'), (bad, "rejected", "")):
+    cases: list[Any] = [(good, "confirmed", 'ü "\n\x1b', {"expect": "rejected"}), (bad, "rejected", "", {})]
+    for event, kind, reason, other in cases:
         eventually(partial(has_export, admin, event))
         export = admin.events.decisions(event.id, source=event.source)
         outcome = verify.decisions(export, trust, keys, expect=kind)
         with pytest.raises(verify.Refused, match=f"its kind is {kind}"):
-            verify.decisions(export, trust, keys, **({"expect": "rejected"} if kind == "confirmed" else {}))
+            verify.decisions(export, trust, keys, **other)
         assert (outcome.kind, outcome.id, outcome.decisions[0].reason) == (kind, event.id, reason)
         with pytest.raises(verify.Refused, match="only at aws"):
             verify.decisions(export, trust, keys[:1])

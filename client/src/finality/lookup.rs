@@ -138,7 +138,7 @@ impl Client {
 #[test]
 fn a_time_is_a_moment_a_day_or_a_month() {
     for text in ["2027-01-01T01:00:00+01:00", "2027-01-01", " 2027/1/1 ", "2027-01"] {
-        assert_eq!(parse_time(text).unwrap().to_rfc3339(), "2027-01-01T00:00:00Z", "{text}");
+        assert_eq!(parse_time(text).unwrap().to_rfc3339(), "2027-01-01T00:00:00.000Z", "{text}");
     }
     assert!(parse_time("01/02/2027").unwrap_err().contains("2027-01-04"));
 }

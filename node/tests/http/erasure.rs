@@ -83,7 +83,7 @@ async fn a_viewer_sees_what_is_left_of_an_erased_event_and_another_tenant_nothin
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_undecided_event_is_rejected_and_erased_and_a_quarantined_one_raises_an_alert() {
+async fn an_undecided_event_is_rejected_and_erased_and_only_a_contested_one_raises_an_alert() {
     let clouds = Clouds::administered().await;
     let secret = tercet_core::register::change::secret_content(&[1; 32]).key.id().to_owned();
     let tenant = json!({ "confirm": "manual", "keys": [], "maxPending": 100, "secret": secret, "unsigned": true });
@@ -103,7 +103,21 @@ async fn an_undecided_event_is_rejected_and_erased_and_a_quarantined_one_raises_
         clouds.until(&node, "GET", "/v1/tenants/left/events/bob", |it| it.status.is_success()).await;
         clouds.post(&node, "/v1/tenants/left/events/bob/decision", &rejection).await.expect(200);
     }
-    tokio::time::sleep(std::time::Duration::from_secs(140)).await;
-    let alerts = clouds.get("aws-1", "/v1/alerts").await.text();
+    let later_alerts = async || {
+        tokio::time::sleep(std::time::Duration::from_secs(140)).await;
+        clouds.get("aws-1", "/v1/alerts").await.text()
+    };
+    assert!(!later_alerts().await.contains("events.quarantined"));
+
+    // Each cloud votes for a content of its own.
+    CLOUDS.into_iter().for_each(|cloud| clouds.isolate(cloud));
+    for cloud in CLOUDS {
+        let (node, event) = (format!("{cloud}-1"), json!({ "id": "eve", "payload": cloud }));
+        let hash = clouds.post(&node, "/v1/tenants/left/events", &event).await.json()["contentHash"].take();
+        let confirmation = json!({ "contentHash": hash, "verdict": "confirm" });
+        clouds.post(&node, "/v1/tenants/left/events/eve/decision", &confirmation).await.expect(200);
+    }
+    clouds.network.heal_all();
+    let alerts = later_alerts().await;
     assert!(alerts.contains("events.quarantined") && alerts.contains("1 event is QUARANTINED"), "{alerts}");
 }

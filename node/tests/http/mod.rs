@@ -78,7 +78,8 @@ async fn every_route_under_v1_needs_the_token_and_no_other_does() {
                 assert_eq!(answer.json()["code"], "unauthenticated");
                 assert_eq!(answer.header("www-authenticate"), "Bearer");
             } else if method == Method::GET {
-                assert_eq!(answer.status.as_u16(), 200, "{method} {path}");
+                // One cloud alone cannot serve.
+                assert_eq!(answer.status.as_u16(), if path == "/health" { 503 } else { 200 }, "{method} {path}");
             } else {
                 // A report says itself who sends it; this one is none.
                 assert_eq!(answer.status.as_u16(), 415, "{method} {path}");

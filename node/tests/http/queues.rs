@@ -265,10 +265,8 @@ async fn a_home_that_is_put_back_from_a_backup_does_not_revive_what_timed_out() 
     assert_eq!(told.json()["code"], "timeout_exceeded");
     clouds.network.heal_all();
     sleep(Duration::from_secs(5)).await;
-    clouds
-        .post("gcp-1", "/v1/tenants/post/events?wait=sealed", &json!({ "id": "forgotten", "payload": 1 }))
-        .await
-        .expect(201);
+    clouds.post("gcp-1", "/v1/tenants/post/events", &json!({ "id": "forgotten", "payload": 1 })).await.expect(201);
+    clouds.until("gcp-1", "GET", "/v1/tenants/post/events/forgotten", |it| it.json()["level"] == "SEALED").await;
     clouds.restore("gcp-1", backup).await;
     for node in ["gcp-1", "aws-1", "azure-1"].repeat(3) {
         let told = clouds.messages(node, ":receive", json!({ "waitMs": 2_000 })).await.json();

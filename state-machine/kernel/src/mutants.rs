@@ -153,7 +153,7 @@ planted! {
     QueueLoopsGoOn, Core, "state-machine/src/queues/route.rs", "a request that comes back to a cloud is passed on again";
     QueueGroupsOvertake, Core, "state-machine/src/queues/index.rs", "messages of one group are handed out side by side";
     QueueAnyReceiptCounts, Core, "state-machine/src/queues/index.rs", "the receipt of an earlier delivery settles a later one";
-    QueueUnknownCausesAreDone, Core, "state-machine/src/queues/work.rs", "a message does not wait for one that has not come yet";
+    QueueUnknownCausesAreDone, Core, "state-machine/src/queues/causes.rs", "a message does not wait for one that has not come yet";
     QueueBroadcastOfOne, Core, "state-machine/src/queues/work.rs", "a broadcast ends once one cloud has delivered it";
     QueueLapseAcknowledges, Core, "state-machine/src/queues/work.rs", "a message whose lease runs out counts as acknowledged";
     QueueRepeatsAreNew, Core, "state-machine/src/queues/serve.rs", "a message that was acknowledged is taken again";
@@ -161,7 +161,7 @@ planted! {
     QueueLateQuorumCounts, Core, "state-machine/src/queues/quorum.rs", "a quorum counts that comes after the message's time";
     QueueCopyIsQuorum, Core, "state-machine/src/queues/quorum.rs", "a new home takes the old one's word for a quorum";
     QueueOldMarksCount, Core, "state-machine/src/queues/copies.rs", "a renewed cloud sends no copies of pages whose numbers it used before";
-    CopiesRecurse, Simulation, "state-machine/src/queues/work.rs", "copies are not checked, and a chain of dead letters is released by recursion";
+    CopiesRecurse, Simulation, "state-machine/src/queues/causes.rs", "copies are not checked, and a chain of dead letters is released by recursion";
     QueueCopiesNotPassedOn, Core, "state-machine/src/queues/copies.rs", "a cloud keeps another one's copies to itself";
 
     // ---- Bugs planted for mutation testing in anchors ----

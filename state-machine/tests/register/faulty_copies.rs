@@ -116,7 +116,8 @@ impl Script {
 #[test]
 fn a_long_chain_of_dead_letters_is_released_on_a_small_stack() {
     const LAST: usize = 5_000;
-    let mut script = Script::plain();
+    // Under later rules a dead letter releases nothing.
+    let mut script = Script::with(12, json!({ "home": "aws" }));
     let link = |n| [0, 1].map(|turns| Copied::Held(message(n, &[n - 1]), turns, [7, 0], 0, None));
     script.store("aws", "gcp", parcel(&Vec::from_iter((1..=LAST).flat_map(link))));
     assert_eq!(script.stage("aws", LAST), Some(Stage::Waiting));

@@ -62,7 +62,7 @@ pub fn retain(cluster: &Cluster, keep: Duration) -> Result<()> {
     let file = cluster.scratch().join("retention.json");
     let retention = json!({ "name": "default/events", "keep": format!("{}s", keep.as_secs()), "allow_short": true });
     std::fs::write(&file, json!({ "retention": [retention] }).to_string())?;
-    cluster.cli().run(&["apply", "-f", &file.display().to_string()]).ok();
+    cluster.cli().run(&["apply", "-f", &file.display().to_string(), "--yes"]).ok();
     Ok(())
 }
 

@@ -97,7 +97,8 @@ async fn of_tercet(context: &Context, [first, second]: &[Reviewer; 2], rate: u32
         let mut arrived = Times::new();
         while arrived.len() < choices.len() {
             let page = timeout(PATIENCE, feed.next(1000, 2 * PATIENCE)).await.context("an event is missing")??;
-            arrived.extend(page.events.iter().map(|event| (event.key.id().to_owned(), Instant::now())));
+            let contents = page.events.into_iter().filter_map(|event| event.content);
+            arrived.extend(contents.map(|content| (content.id, Instant::now())));
         }
         Ok(arrived)
     };

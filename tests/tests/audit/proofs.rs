@@ -306,10 +306,11 @@ fn exports_go_on_while_the_first_cloud_is_down_and_tell_of_its_renewal() {
 
     cluster.kill_cloud("aws");
     let full = eventually("another cloud is verified", LIMIT, || {
-        let run = cli.run(&["audit", "verify", "--full", "-o", "json"]);
+        let run = cli.run(&["audit", "verify", "--full", "--cloud", "gcp", "-o", "json"]);
         if run.code == 0 { Ok(run.json()) } else { Err(run.stderr) }
     });
-    assert_ne!(full["cloud"], "aws");
+    assert_eq!(full["clouds"], json!(["gcp"]));
+    assert!(cli.run(&["audit", "verify", "--full"]).expect(4).stderr.contains("cloud gcp: verified"));
     assert_eq!(cli.json(&["audit", "verify", "--since", &bundle])["consistency"]["clouds"], json!(["azure", "gcp"]));
     let read = cli.run(&["audit", "log"]).ok().stderr;
     let cursor = read.split_whitespace().last().unwrap();

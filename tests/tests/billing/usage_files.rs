@@ -124,7 +124,7 @@ fn rows_that_repeat_erased_usage_are_recognised_with_the_same_ids_and_with_other
     let cluster = billing_cluster();
     let keep =
         write(&cluster, "keep.toml", "retention = [{ name = 'default/events', keep = '1s', allow_short = true }]");
-    cluster.cli().run(&["apply", "-f", &keep]).ok();
+    cluster.cli().run(&["apply", "-f", &keep, "--yes"]).ok();
     import(&cluster, USAGE, &[]).ok();
     for cloud in CLOUDS {
         eventually("the rows are erased", Duration::from_secs(60), || {

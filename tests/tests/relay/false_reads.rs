@@ -266,7 +266,7 @@ fn one_cloud_gets_no_content_of_its_own_decided() {
 }
 
 #[test]
-fn a_certificate_is_written_only_if_it_verifies_or_with_a_warning() {
+fn a_certificate_is_written_only_if_it_verifies() {
     let cluster = Cluster::small();
     let (cli, out) = (cluster.cli(), cluster.scratch().join("order.cert").display().to_string());
     for id in ["order-1", "order-2"] {
@@ -289,8 +289,8 @@ fn a_certificate_is_written_only_if_it_verifies_or_with_a_warning() {
     let (mut context, path) = (read_context(&cluster.data_dir()), cluster.data_dir().join("trustless.toml"));
     context.remove("trust").unwrap();
     std::fs::write(&path, context.to_string()).unwrap();
-    assert!(Cli::with_context(path).run(&fetch).ok().stderr.contains("nothing is verified"));
-    assert_eq!(cli.json(&["verify", &out])["id"], "order-1");
+    let said = Cli::with_context(path).run(&fetch).expect(2).stderr;
+    assert!(said.contains("no trust bundle") && !std::fs::exists(&out).unwrap(), "{said}");
 }
 
 /// An agent of the role `db`, with more lines for itself and for its role.

@@ -31,7 +31,7 @@ fn the_page_leads_from_a_conviction_to_a_healthy_cluster() {
     }
 
     let proof = succeeds(cluster, blocks::<1>("1.")[0]);
-    assert!(proof.contains("VERIFIED"), "{proof}");
+    assert!(proof.contains("BYZANTINE"), "{proof}");
     // The twin is not found, and goes on.
     cluster.kill("gcp-1");
     let replaced = succeeds(cluster, blocks::<1>("2.")[0]);

@@ -147,7 +147,9 @@ fn a_program_uses_every_domain_through_the_proxy_also_while_a_cloud_is_down() {
     proxy.post(&format!("{EVENTS}?timeoutMs=1000"), json!({ "id": "alone" })).refused("outcome_unknown", "PENDING");
     let impatient = Sidecar::on(&cluster.cli(), &cluster.scratch().join("other.sock"), &["--timeout", "1s"]);
     impatient.get("objects/role/default/later").refused("no_leader", "two clouds must agree");
-    impatient.get(&format!("{EVENTS}/alone?verify=false")).refused("no_leader", "may be stale");
+    let read = || impatient.get(&format!("{EVENTS}/alone?verify=false"));
+    eventually("gcp notices that it is alone", LIMIT, || check(read().status != 200, String::new));
+    read().refused("no_leader", "may be stale");
 }
 
 fn events_arrive_unchanged_and_once(proxy: &Sidecar) {

@@ -98,5 +98,5 @@ fn an_operator_rejects_an_event_of_a_plain_manual_tenant() {
     assert!(ui.get(&other).text.contains("lacks that content"));
     assert!(!ui.get(&aws).text.contains("name=\"why\""), "no reason is stored");
     in_order(&ui.confirm(&aws, ""), &["has rejected", "waits for confirmations at two of azure, gcp."]).unwrap();
-    in_order(&ui.confirm(&gcp, ""), &["It is QUARANTINED."]).unwrap();
+    in_order(&ui.confirm(&gcp, ""), &["It is rejected, and will never count."]).unwrap();
 }

@@ -19,7 +19,8 @@ def encode_as_data(payload: object) -> dict[str, object]:
 
 
 def decode(answer: dict[str, Any]) -> Any:
-    return answer["payload"] if "payload" in answer else exact_bytes(answer)
+    payload = answer.get("payload")
+    return exact_bytes(answer) if payload is None else payload
 
 
 def exact_bytes(answer: dict[str, Any]) -> bytes | None:

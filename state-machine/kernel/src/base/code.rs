@@ -88,7 +88,7 @@ codes! {
     NotManual             "not_manual"              409   REFUSED     FINAL  NOTHING  "The tenant confirms automatically";
     OutcomeUnknown        "outcome_unknown"         504   TIMED_OUT   AGAIN  UNKNOWN  "The outcome is unknown";
     Overloaded            "overloaded"              429   REFUSED     AGAIN  NOTHING  "The node is overloaded";
-    PartlyRefused         "partly_refused"          409   REFUSED     FINAL  UNKNOWN  "Some items of the batch were refused";
+    PartlyRefused         "partly_refused"          409   TIMED_OUT   FINAL  UNKNOWN  "Some items of the batch were refused";
     QueueFull             "queue_full"              429   REFUSED     AGAIN  NOTHING  "The queue is full";
     QuotaExceeded         "quota_exceeded"          429   REFUSED     AGAIN  NOTHING  "The tenant's quota is used up";
     Rejected              "rejected"                409   REFUSED     FINAL  NOTHING  "The event was rejected";

@@ -165,7 +165,7 @@ fn a_renewed_cloud_resumes_its_retention_once_it_has_adopted_the_markers() {
     let mut cluster = Cluster::small();
     let (cli, file) = (cluster.cli(), cluster.scratch().join("keep.toml"));
     std::fs::write(&file, "retention = [{ name = 'default/events', keep = '1s', allow_short = true }]").unwrap();
-    cli.run(&["apply", "-f", file.to_str().unwrap()]).ok();
+    cli.run(&["apply", "-f", file.to_str().unwrap(), "--yes"]).ok();
     let wait_until_expired = |cluster: &Cluster, id: &str| {
         for cloud in CLOUDS {
             eventually("the event has expired", LIMIT, || {
@@ -219,6 +219,7 @@ fn expired_events_and_the_values_of_deleted_secrets_are_in_no_file() {
     cli.run(&["secret", "delete", "default/db"]).ok();
     cli.run(&[
         "apply",
+        "--yes",
         "-f",
         &write("keep.toml", "[[retention]]\nname = \"default/events\"\nkeep = \"1s\"\nallow_short = true\n"),
     ])

@@ -40,7 +40,10 @@ impl Cluster<'_> {
                 Either::Right((Some(cloud), _)) => cloud,
             },
         };
-        Ok(Read::Alone(alone(self.client.only(&cloud)).await?))
+
+        // Only a user who names the cloud accepts an answer that it marks as stale.
+        let cloud = self.client.only(&cloud);
+        Ok(Read::Alone(alone(if self.globals.cloud.is_some() { cloud } else { cloud.fresh() }).await?))
     }
 
     async fn only_cloud_up(&self) -> Option<CloudId> {

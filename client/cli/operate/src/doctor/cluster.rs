@@ -48,7 +48,7 @@ pub(super) fn backups(seen: &Observed) -> Vec<Finding> {
                 }
                 false => backup_under_policy(seen),
             };
-            let fix = Fix::new("now, and then from a timer", seen.with_context(command));
+            let fix = Fix::new("with a passphrase or a policy, now and then from a timer", seen.with_context(command));
             check.add(Status::Warning, summary, fix);
         }
     }

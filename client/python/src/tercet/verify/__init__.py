@@ -164,7 +164,7 @@ def certificate(data: bytes | str, trust: Trust) -> Certified:
 
 
 def bundle(data: bytes, trust: Trust, *, expect: Literal["omission"] | None = None) -> Audited:
-    """Verifies a file of `tercet audit export`, or raises `Refused`. So does a proof of omission that is not expected."""
+    """Verifies a file of `tercet audit export`, or raises `Refused`, as for an unexpected proof of omission."""
     proven = verify_bundle(data, trust)
     if expect is not None or proven["kind"] == "omission":
         _require_kind(proven["kind"], expect or "event")

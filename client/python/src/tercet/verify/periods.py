@@ -21,7 +21,8 @@ def verify_period(data: bytes, trust: Trust) -> Record:
     last = certified_snapshot(r.lp(1 << 20), trust)
     require(first is None or first["number"] < last["number"], "the first snapshot is not before the last one")
 
-    position, parts, items = first["logSize"] if first else 0, r.count(1 << 22), []
+    position, parts = first["logSize"] if first else 0, r.count(1 << 22)
+    items: list[Record] = []
     for _ in parts:
         start, end, listed = r.u64(), r.u64(), r.lp(2 << 20)
         require(start == position, "a part does not begin where the one before ends")
@@ -42,7 +43,9 @@ def signer(r: Reader, trust: Trust, stated: bytes) -> str:
     require(is_known, "a signature of an unknown epoch; get a newer trust bundle of this cluster")
 
     _, nodes = trust.open(signers)
-    is_valid = is_signed([(signers["threshold"], nodes)], domain(b"period-part") + lp(cloud.encode()) + stated, signatures)
+    is_valid = is_signed(
+        [(signers["threshold"], nodes)], domain(b"period-part") + lp(cloud.encode()) + stated, signatures
+    )
     require(is_valid, f"{cloud} has not signed this list, so an event was added, removed or changed")
     return cloud
 

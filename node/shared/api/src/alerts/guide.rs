@@ -16,6 +16,7 @@ pub const GUIDE: &[&str] = &[
     "invoices.held",
     "meter.NAME.malformed",
     "QUEUE.away",
+    "QUEUE.backlog",
     "QUEUE.dead-letters",
     "QUEUE.expired",
     "ROLE.held-twice",

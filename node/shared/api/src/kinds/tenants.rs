@@ -130,7 +130,7 @@ const AUTHENTICATION: Kind = Kind::of::<AuthenticationSpec>(
     Bool,
     "Whether old tokens are refused too. With false, even a token that is sent itself is accepted.",
 )
-.default("true")])
+.default("false")])
 .on_delete("the clouds accept old tokens, but no other token that is sent itself")
 .on_change(authentication_effects);
 
