@@ -337,6 +337,7 @@ fn allow_open_files() {
 async fn run_node(run: Run, log: Option<Arc<LogFile>>) -> Result<()> {
     admin::die_with_parent()?;
     let in_terminal = log.is_none() && std::io::stderr().is_terminal();
+    wipe_if_removed(&run).await?;
     admin::check_not_removed(&run.config, &run.node)?;
     let (config, keys) = Config::load(&run.config, &run.node)?;
     let mut terminate = signal(SignalKind::terminate())?;
@@ -357,8 +358,14 @@ async fn run_node(run: Run, log: Option<Arc<LogFile>>) -> Result<()> {
         }
     };
     // A template often leaves a variable empty.
-    let access_log = run.access_log.filter(|path| !path.is_empty()).map(PathBuf::from);
-    node::run(config.with_client_port(run.client_port).with_access_log(access_log), keys, stop).await
+    let access_log = run.access_log.clone().filter(|path| !path.is_empty()).map(PathBuf::from);
+    node::run(config.with_client_port(run.client_port).with_access_log(access_log), keys, stop).await?;
+    wipe_if_removed(&run).await
+}
+
+async fn wipe_if_removed(run: &Run) -> Result<()> {
+    admin::wipe_if_removed(&run.config, &run.node).await?.inspect(|done| tracing::warn!("{done}"));
+    Ok(())
 }
 
 impl Up {

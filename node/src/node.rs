@@ -243,7 +243,7 @@ async fn run_until(config: Config, keys: NodeKeys, stop: impl Future<Output = ()
             Ok(())
         }
         () = members.removal_of(&config.node) => {
-            tracing::warn!("this node was removed from its cloud, and stops for good; delete {}", config.data_dir.display());
+            tracing::warn!("this node was removed from its cloud, and stops for good");
             systemd::tell(systemd::STOPPING);
             // A node that was down at the time never applied the signer set that made it destroy its key.
             if let Err(error) = std::fs::remove_file(config.data_dir.join(keys::SIGNING_KEY)) {

@@ -209,6 +209,18 @@ impl Cluster {
         });
     }
 
+    /// Writes a recovery file of the current keys, without which `backup create` exits with 7.
+    pub fn pack(&self) {
+        let folder = tempfile::tempdir_in(self.scratch()).expect("the temporary folder is writable");
+        let passphrase = tempfile::NamedTempFile::new_in(&folder).expect("the temporary folder is writable");
+        std::fs::write(&passphrase, "a passphrase for the test").expect("the temporary folder is writable");
+
+        let mut command = self.tercetd();
+        command.arg("pack").arg(folder.path().join("recovery")).arg("--passphrase-file").arg(passphrase.path());
+        let done = command.arg("--config").arg(self.data_dir().join("cluster.toml")).output().expect("it starts");
+        assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+    }
+
     // ---- where things are ----
 
     pub fn data_dir(&self) -> PathBuf {

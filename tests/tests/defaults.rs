@@ -118,6 +118,18 @@ fn no_password_key_or_payload_is_exposed_unasked() {
     assert_eq!(shell(&cluster, script), "notes\n");
 
     says(cli.run(&["backup", "create", cluster.scratch().join("backup").to_str().unwrap()]), 2, "must be encrypted");
+    let backup = cluster.scratch().join("backup").display().to_string();
+    says(cli.run(&["backup", "create", &backup, "--plain"]), 7, "tercetd pack");
+    cli.run(&["backup", "verify", &backup]).ok();
+    cluster.pack();
+    cli.run(&["backup", "create", &backup, "--plain"]).ok();
+
+    let [key, away] = ["account.key", "away.key"].map(|name| cluster.data_dir().join(name));
+    std::fs::rename(&key, &away).unwrap();
+    for noun in ["tenant", "role", "agent"] {
+        says(cli.run(&[noun, "create", "keyless"]), 2, "there is no account key");
+    }
+    std::fs::rename(&away, &key).unwrap();
 
     level_of_submitted(&cli, "ann@example.com", &["--wait", "sealed"]);
     level_of_submitted(&cli, "fix", &["--supersedes", "ann@example.com", "--wait", "sealed"]);

@@ -3,13 +3,18 @@
 use serde_json::{Value, json};
 use std::path::Path;
 use std::time::Duration;
+use tercet::agent::AgentKey;
 use tercet::client::{Patience, Route};
+use tercet::context::Context;
 use tercet::objects::{Author, Draft};
 use tercet::plan::Edit;
 use tercet::tenants::write_secret;
+use tercet::tenants::{NewTenant, prepare};
 use tercet_api::objects::Standing;
+use tercet_api::tenants::TenantRequest;
 use tercet_core::declared::ObjectId;
 use tercet_core::signature::SigningKey;
+use tercet_core::tenants::Confirm;
 use tercet_tests::stand_in::StandIn;
 use tercet_tests::wait::check;
 use tercet_tests::{CLOUDS, Cli, Cluster, eventually};
@@ -272,24 +277,44 @@ fn a_token_belongs_to_an_account_until_it_is_revoked() {
     assert_eq!(me["token"], json!({"account": "admin", "name": "first"}));
 }
 
+fn context(cluster: &Cluster) -> Context {
+    Context::find(Some(&cluster.data_dir().join("context.toml")), &cluster.scratch()).unwrap()
+}
+
+fn put_on(cluster: &Cluster, clouds: &[&str], path: &str, body: &Value) {
+    for cloud in clouds {
+        cluster
+            .api()
+            .request("PUT", &format!("{}/v1/tenants/{path}", cluster.leader_url(cloud)))
+            .json(body)
+            .send()
+            .ok();
+    }
+}
+
+/// Leaves a tenant that is not declared, and its files, as earlier releases did without an account key.
+fn put_tenant_on(cluster: &Cluster, clouds: &[&str], name: &str) {
+    let new = NewTenant { id: name.parse().unwrap(), confirm: Confirm::Auto, unsigned: false, max_pending: 9 };
+    let (tenant, _) = prepare(&context(cluster), &new).unwrap();
+    put_on(cluster, clouds, name, &json!(TenantRequest::from(&tenant)));
+}
+
 #[test]
 fn what_was_put_on_each_cloud_alone_is_taken_over_as_it_is() {
     let cluster = Cluster::small();
     let (cli, dir) = (cluster.cli(), cluster.data_dir());
-    // Whoever has no account's key tells each cloud by itself.
-    std::fs::rename(dir.join("account.key"), dir.join("mine.key")).unwrap();
-    cli.run(&["tenant", "create", "shop", "--max-pending", "9"]).ok();
-    cli.run(&["role", "create", "primary", "--tenant", "shop", "--lease", "4s"]).ok();
-    cli.run(&["agent", "create", "db-1", "--tenant", "shop", "--weight", "3"]).ok();
-    cli.run(&["tenant", "create", "books"]).ok();
-    cli.run(&["tenant", "create", "bank"]).ok();
+    for tenant in ["shop", "books", "bank"] {
+        put_tenant_on(&cluster, &CLOUDS, tenant);
+    }
+    let (agent, _) = AgentKey::for_new(&context(&cluster), &"shop".parse().unwrap(), &"db-1".parse().unwrap()).unwrap();
+    put_on(&cluster, &CLOUDS, "shop/agents/db-1", &json!({"secret": agent.secret, "weight": 3, "staleMs": 20_000}));
+    put_on(&cluster, &CLOUDS, "shop/roles/primary", &json!({"scope": "global", "durationMs": 4_000}));
     for (cloud, lasts) in [("aws", 3_000), ("gcp", 5_000)] {
-        let url = format!("{}/v1/tenants/shop/roles/odd", cluster.leader_url(cloud));
-        cluster.api().request("PUT", &url).json(&json!({"scope": "global", "durationMs": lasts})).send().ok();
+        put_on(&cluster, &[cloud], "shop/roles/odd", &json!({"scope": "global", "durationMs": lasts}));
     }
     cli.run(&["get", "tenant", "shop"]).expect(3);
-    std::fs::rename(dir.join("mine.key"), dir.join("account.key")).unwrap();
     std::fs::remove_file(dir.join("tenants/bank.json")).unwrap();
+    assert!(cli.run(&["role", "create", "till", "--tenant", "bank"]).expect(3).stderr.contains("is not declared"));
 
     cli.run(&["role", "create", "primary", "--tenant", "shop"]).ok();
     let spec = |kind: &str, name: &str| cli.json(&["get", kind, name])["spec"].clone();
@@ -321,12 +346,10 @@ fn what_was_put_on_each_cloud_alone_is_taken_over_as_it_is() {
 #[test]
 fn a_tenants_key_is_rotated_while_a_cloud_is_down() {
     let mut cluster = Cluster::small();
-    let (cli, dir) = (cluster.cli(), cluster.data_dir());
+    let cli = cluster.cli();
     cli.run(&["tenant", "create", "declared"]).ok();
     cluster.kill_cloud("aws");
-    std::fs::rename(dir.join("account.key"), dir.join("mine.key")).unwrap();
-    cli.run(&["tenant", "create", "separate"]).ok();
-    std::fs::rename(dir.join("mine.key"), dir.join("account.key")).unwrap();
+    put_tenant_on(&cluster, &["azure", "gcp"], "separate");
     for tenant in ["declared", "separate"] {
         let begun = cli.json(&["rotate", "tenant-key", "--tenant", tenant]);
         let finished = cli.json(&["rotate", "tenant-key", "--tenant", tenant, "--finish"]);
@@ -341,10 +364,7 @@ fn a_tenants_key_is_rotated_while_a_cloud_is_down() {
 #[test]
 fn one_cloud_forges_no_object_that_is_exported_or_adopted() {
     let cluster = Cluster::small();
-    let (cli, dir) = (cluster.cli(), cluster.data_dir());
-    std::fs::rename(dir.join("account.key"), dir.join("mine.key")).unwrap();
-    cli.run(&["tenant", "create", "shop", "--max-pending", "9"]).ok();
-    std::fs::rename(dir.join("mine.key"), dir.join("account.key")).unwrap();
+    put_tenant_on(&cluster, &CLOUDS, "shop");
     let Some(liar) = StandIn::start(&cluster, "aws-1") else { return };
     liar.replace(r#""maxPending":9\b"#, r#""maxPending":666"#);
     let listed = liar.cli.json(&["tenant", "list"]);

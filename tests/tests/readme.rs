@@ -431,6 +431,7 @@ fn a_scheduled_backup_is_read_by_age_and_restored_from_a_pipe() {
     // The event makes the file longer than a chunk of age.
     let script = format!(
         r#"tercet event submit --id big --payload "\"$(head -c 45000 /dev/urandom | base64 -w0)\"" --wait sealed
+        tercetd pack cluster.recovery --passphrase-file .tercet/admin.token
         {example}
         mkdir timer; cp -r .tercet/{{context.toml,trust.json,ca}} timer; cp backup.token timer/admin.token
         tercet --context timer/context.toml backup create timer.age --policy nightly --cloud gcp

@@ -169,6 +169,7 @@ fn neither_the_files_of_a_node_nor_a_backup_hold_a_shared_value() {
     let [shared, whole] = ["Zq7Lw2xVb9Rk4TnYc8Hd3Mf", "Jp5Gs1uXe6Ao0WiBy2Nt7Ck"];
     assert!(!set("default/shared", shared, &[]).stderr.contains("whole"));
     assert!(set("default/whole", whole, &["--whole"]).stderr.contains("every cloud"));
+    cluster.pack();
     cli.run(&["backup", "create", &path("aws.backup"), "--cloud", "aws", "--plain"]).ok();
     // A value follows 32 bytes of salt, so in base64 its second byte begins a group.
     let is_in = |place: &Path, value: &str| {
@@ -209,6 +210,7 @@ fn renewed_clouds_can_open_a_backup_from_before_a_rotation_and_keep_retired_keys
     let mut cluster = Cluster::small();
     let (cli, data) = (cluster.cli(), cluster.data_dir());
     let backup = cluster.scratch().join("aws.backup");
+    cluster.pack();
     cli.run(&["backup", "create", backup.to_str().unwrap(), "--cloud", "aws", "--plain"]).ok();
     cli.run(&["secret", "reshare", "--rotate"]).ok();
     let renew = |cluster: &mut Cluster, cloud: &str, options: &[&str]| {

@@ -57,7 +57,8 @@ impl Taken {
         let reader = Reader::new(self.bytes.as_slice(), None).map_err(|error| error.to_string())?;
         let roots = cluster.roots();
         let engine = mount.engine().map_err(|error| format!("{error:#}"))?;
-        let restored = tercetd::raft::restore_under(reader, roots.updates(), &opening, engine, &mount).await;
+        let restored =
+            tercetd::raft::restore_under(reader, roots.updates(), &opening, engine, &mount, &mut |_, _| Ok(())).await;
         restored.map(|()| disk.backup()).map_err(|error| format!("{error:#}"))
     }
 }

@@ -20,7 +20,7 @@ use tercetd_host::env::{Entropy, Os};
 use tercetd_host::keys::{self, make_signing_key, read_private, write_signing_key};
 
 /// The key of the account that the command line uses, beside the context.
-const KEY: &str = "account.key";
+pub(super) const KEY: &str = "account.key";
 const NAME: &str = "admin";
 
 /// Builds the request that names the first administrator. Returns `None` if the folder has too few root keys, which is
@@ -86,7 +86,7 @@ fn change<'a>(
     Ok(Change { after: 0, key, nonce, operations, roots: Vec::new(), why: why.into() })
 }
 
-fn request(genesis: &Genesis, key: &SigningKey, change: &Change, secrets: &[[u8; 32]]) -> Result<Value> {
+pub(super) fn request(genesis: &Genesis, key: &SigningKey, change: &Change, secrets: &[[u8; 32]]) -> Result<Value> {
     let sign = |content: Hash| key.checked(|key| TenantSignature::sign(&genesis.fed_id(), &content, key));
     let signed =
         |secret| Ok(json!({ "secret": hex::encode(secret), "signature": sign(secret_content(secret).hash())? }));

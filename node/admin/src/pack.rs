@@ -2,6 +2,7 @@
 
 use super::archive::GENESIS_FILE;
 use super::join::CLUSTER_FILE;
+use super::pack_cluster::Running;
 use super::pending::OPENINGS_FILE;
 use super::reports::{OUTDATED, Reports};
 use super::restore::read_passphrase;
@@ -38,8 +39,12 @@ impl Pack {
     /// Writes the recovery file, and returns the message for the operator.
     pub async fn pack(&self, entropy: &dyn Entropy) -> Result<String> {
         let (passphrase, name) = (read_passphrase(&self.passphrase_file)?, word(&self.file));
-        ensure!(!Reports::refresh(&self.config).await?.is_folder_outdated(), OUTDATED);
+        let reports = Reports::refresh(&self.config).await?;
+        ensure!(!reports.is_folder_outdated(), OUTDATED);
         let file = ClusterFile::read_current(&self.config)?;
+        let running = Running::new(&file, &reports)?;
+        let has_revocations = running.fetch_revocations().await?;
+
         let mut folder = collect(&file)?;
         let count = folder.0.len();
         add_marker(&mut folder, file.root())?;
@@ -60,7 +65,14 @@ impl Pack {
             None => "With its passphrase and one backup, it restores the cluster.".into(),
             Some(why) => format!("Warning: {why}, which a restore needs too."),
         };
-        Ok(format!("Packed {count} files into {name}. {verdict} Keep it away from the nodes.{kept}"))
+        let unknown = match has_revocations && running.record_recovery_file().await {
+            true => "",
+            false => {
+                "\nFewer than two clouds answer, so the file may lack revocations that were made elsewhere, and `tercet backup create` \
+                 does not know of it. Pack again when they run."
+            }
+        };
+        Ok(format!("Packed {count} files into {name}. {verdict} Keep it away from the nodes.{kept}{unknown}"))
     }
 
     /// Refuses to replace a file that may hold the only copy of a key. Returns a message if it has kept a copy instead.

@@ -6,8 +6,8 @@ use super::certificates::{Authorities, expect_own_host};
 use super::create::{sign_opening, write_json};
 use super::machines::{copying, exporting, is_local, is_running};
 use super::prepare::lock_cloud;
-use super::restore::{Backup, remove_draft};
-use super::{pending, program, renewal_approval, root_keys, tercetd};
+use super::restore::{Backup, Drafts, remove_draft};
+use super::{pending, program, renewal_approval, revocations, root_keys, tercetd};
 use anyhow::{Context, Result, bail, ensure};
 use std::path::{Path, PathBuf};
 use tercet_core::certificate::TrustBundle;
@@ -21,6 +21,7 @@ use tercetd_host::config::{
 };
 use tercetd_host::env::Entropy;
 use tercetd_host::keys::{self, KeyError, make_private_dir, make_signing_key, write_signing_key};
+use tercetd_raft::Inspect;
 
 /// The largest trust bundle. It has room for all signer sets that a Byzantine cloud can add, so that they cannot prevent its replacement.
 pub(super) const MAX_TRUST_BYTES: u64 = 8 << 20;
@@ -59,7 +60,9 @@ pub async fn renew_from_backup(
     entropy: &dyn Entropy,
 ) -> Result<String> {
     let file = ClusterFile::read_current(config)?;
-    Renewal::prepare(config, &file, cloud, Some(backup), &[], &[], entropy)?.restore(backup).await
+    let renewal = Renewal::prepare(config, &file, cloud, Some(backup), &[], &[], entropy)?;
+    let drafts = renewal.draft(backup, &mut |_, _| Ok(())).await?;
+    renewal.restore(backup, drafts)
 }
 
 const AFTERWARDS: &str = "Then give the new trust.json to everyone who verifies certificates. Keep openings.json: the next renewal needs it.";
@@ -170,17 +173,24 @@ impl<'a> Renewal<'a> {
         Ok(format!(
             "Created epoch {number} of {cloud}. Start its nodes: they announce the epoch to the other clouds, fetch the \
          old epoch's log from them, and vote once both have closed the old epoch. Declared objects are restored \
-         automatically. Tenants, roles and agents that were created on each cloud separately must be created again, \
-         for example with `tercet tenant create`. {AFTERWARDS}\n\n{next}"
+         automatically. {AFTERWARDS}\n\n{next}"
         ))
     }
 
-    /// Writes the new epoch, and gives the nodes the state in the backup that the renewal was prepared with.
-    pub async fn restore(self, backup: &Backup) -> Result<String> {
+    /// Builds the nodes' state from the backup that the renewal was prepared with. Dropping the result removes it again.
+    pub async fn draft(&self, backup: &Backup, inspect: Inspect<'_>) -> Result<Drafts> {
+        let folders: Vec<_> = self.section.nodes.iter().map(|node| self.file.data_dir(node)).collect();
+        backup.draft(&self.roots, &self.opening, &folders, self.file.storage.engine, inspect).await
+    }
+
+    pub fn roots(&self) -> &Roots {
+        &self.roots
+    }
+
+    /// Writes the new epoch, and gives the nodes the drafted state.
+    pub fn restore(self, backup: &Backup, drafts: Drafts) -> Result<String> {
         let (config, file, cloud) = (self.config, self.file, &self.section.name);
-        let folders: Vec<_> = self.section.nodes.iter().map(|node| file.data_dir(node)).collect();
         let stays_here = self.section.nodes.iter().all(is_local);
-        let drafts = backup.draft(&self.roots, &self.opening, &folders, file.storage.engine).await?;
         let (number, next) = (self.opening.number, self.write(true)?);
         drafts.put_in_place()?;
         let (events, taken_at) = (backup.summary.events, backup.summary.header.taken_at.to_rfc3339());
@@ -231,6 +241,7 @@ impl<'a> Renewal<'a> {
             write_json(&folder.join(IDENTITY_FILE), &Identity { fed_id: fed, node: id.clone() })?;
             write_json(&folder.join(pending::OPENINGS_FILE), &for_nodes)?;
         }
+        revocations::hand_to_nodes(file, section)?;
         super::renewed_members::write(file, section, members, &roots, &approval)?;
         write_trust(file, &roots, &openings, signer_sets)?;
         // The openings are written last, because this write publishes the epoch.

@@ -4,6 +4,7 @@ use super::pack::{Pack, read_folder, watching};
 use super::renew::{Renewal, section_of};
 use super::reports::{OUTDATED, Report, Reports};
 use super::restore::Backup;
+use super::revocations::{Repetition, Signers};
 use super::root_update::{self, NewNode, Request};
 use super::{pending, renewal_approval, used_epochs};
 use anyhow::{Context, Result, bail, ensure};
@@ -12,8 +13,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tercet_backup::Summary;
 use tercet_backup::recovery::Folder;
+use tercet_core::erasure::ERASURE;
 use tercet_core::ids::CloudId;
 use tercet_core::quote::word;
+use tercet_core::records::Records;
+use tercet_core::state::State;
 use tercetd_host::config::{CloudSection, ClusterFile};
 use tercetd_host::env::Entropy;
 use tercetd_host::keys::files::folder_of;
@@ -78,7 +82,7 @@ pub struct Renew {
     /// Undo a renewal whose nodes have not started, or abandon a replacement that lacks signatures
     #[arg(long, conflicts_with_all = ["from_backup", "plan", "signed"])]
     cancel: bool,
-    /// Go on although the nodes' answers speak against it, or the keys here are older than the backup. With --replace, if a proven conviction leaves only one cloud intact, it stands for --adopt
+    /// Go on although the nodes' answers speak against it, the keys here are older than the backup, or a later revocation cannot be repeated
     #[arg(long)]
     force: bool,
 }
@@ -167,8 +171,8 @@ impl Renew {
         }
 
         lines.push(format!(
-            "If all three clouds were lost, the cluster returns to {}, the time of the backup. Accounts that were deleted since then \
-             return, and so do erased payloads, and revoked tokens and keys. Delete, erase and revoke them again.",
+            "If all three clouds were lost, the cluster returns to {}, the time of the backup. Later revocations and erasures are \
+             repeated if they were made in this folder, or before it was packed. Repeat any others yourself.",
             summary.header.taken_at.to_rfc3339()
         ));
         lines.extend(folder.notes(summary));
@@ -241,20 +245,56 @@ impl Renew {
         if let Some(backup) = &backup {
             plan.extend(self.review(backup, &file, &reports)?.iter().map(|line| format!("\n\n{line}")));
         }
+
+        // Only the restored state shows what must be repeated, so a plan builds it too.
+        let is_total_loss = !self.others(&file).any(|cloud| reports.of(cloud).any(|(_, report)| report.is_running()));
+        let (mut restored, mut repetition) = (None, Repetition::default());
+        if let Some(backup) = &backup {
+            let signers = Signers::find(file.root(), renewal.roots(), &self.root_key);
+            let mut inspect = |state: &State, records: &dyn Records| {
+                if is_total_loss {
+                    repetition = Repetition::plan(file.root(), &signers, state, records)?;
+                }
+                Ok(())
+            };
+            restored = Some((backup, renewal.draft(backup, &mut inspect).await?));
+            plan += &self.review_repetition(&repetition)?;
+        }
         if self.plan {
             return Ok(format!("{plan}\n\nNothing was changed."));
         }
 
         pending::reserve(file.root(), &used)?;
-        let done = match &backup {
-            Some(backup) => {
+        let done = match restored {
+            Some((backup, drafts)) => {
                 plan.extend(self.replace_retired_token(&backup.summary, &file, &reports, entropy)?);
-                renewal.restore(backup).await?
+                repetition.store(&file)?;
+                renewal.restore(backup, drafts)?
             }
             None => renewal.start_empty()?,
         };
         let recorded = used_epochs::record(file.root(), &file.roots()?, &used);
         Ok(Vec::from_iter([plan].into_iter().chain(recorded).chain([done])).join("\n\n"))
+    }
+
+    /// Refuses a restore that would bring back something revoked, and returns the plan's lines about the rest.
+    fn review_repetition(&self, Repetition { repeated, refused, .. }: &Repetition) -> Result<String> {
+        let refused = String::from_iter(refused.iter().map(|why| format!("\n- {why}")));
+        ensure!(
+            self.force || refused.is_empty(),
+            "these objects were revoked or erased after the backup, and the restore cannot repeat that:{refused}\nNothing was \
+             changed. If a signature is lacking, pass two clouds' keys with --root-key. --force restores them as they were"
+        );
+
+        let mut lines = String::new();
+        if !repeated.is_empty() {
+            let (erasures, others): (Vec<_>, Vec<_>) = repeated.iter().partition(|id| id.kind == ERASURE);
+            lines += "\n\nBefore the clouds serve, they repeat what was revoked or erased since:";
+            lines.extend(others.iter().map(|id| format!("\n- {id}")));
+            lines.extend((!erasures.is_empty()).then(|| format!("\n- erased events: {}", erasures.len())));
+        }
+        lines.extend((!refused.is_empty()).then(|| format!("\n\nWarning: these return as they were:{refused}")));
+        Ok(lines)
     }
 
     /// Keeps a restore of all clouds from reviving a cluster token that was retired before the backup. Returns a message if it acts.

@@ -12,7 +12,9 @@ use tercet_backup::{Passphrase, Reader, Summary};
 use tercet_core::epochs::Opening;
 use tercet_core::ids::CloudId;
 use tercet_core::quote::word;
+use tercet_core::records::Records;
 use tercet_core::roots::Roots;
+use tercet_core::state::State;
 use tercetd_host::config::{EngineKind, RAFT_DIR, RESTORE_DIR, STATE_DIR};
 use tercetd_host::keys::make_private_dir;
 use tercetd_raft as raft;
@@ -90,6 +92,7 @@ impl Backup {
         opening: &Opening,
         folders: &[PathBuf],
         engine: EngineKind,
+        inspect: raft::Inspect<'_>,
     ) -> Result<Drafts> {
         let mut drafts = Drafts(Vec::new());
         // All drafts are begun first, because a node refuses to start beside one.
@@ -99,6 +102,12 @@ impl Backup {
             [RAFT_DIR, STATE_DIR].iter().try_for_each(|name| make_private_dir(&folder.join(RESTORE_DIR).join(name)))?;
         }
         for (folder, draft) in folders.iter().zip(&drafts.0) {
+            let (inspect, first) = (&mut *inspect, &folders[0]);
+            // Every node gets the same state.
+            let mut inspect = move |state: &State, records: &dyn Records| match folder == first {
+                true => inspect(state, records),
+                false => Ok(()),
+            };
             let restore = async {
                 let backup = open(&self.file, self.passphrase.as_ref(), format!("restoring {}", folder.display()))?;
                 ensure!(*backup.header() == self.summary.header, "the file was replaced meanwhile");
@@ -109,6 +118,7 @@ impl Backup {
                     opening,
                     storage::open(engine, &draft.join(STATE_DIR))?,
                     &*log,
+                    &mut inspect,
                 )
                 .await
             };

@@ -14,6 +14,7 @@ use axum::body::{Body, Bytes};
 use axum::http::HeaderMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tercet_core::command::{Command, Reply};
 use tercet_core::erasure;
@@ -64,6 +65,8 @@ pub(crate) struct Context {
     pub tokens: tokens::Tokens,
     pub credentials: Option<Arc<Credentials>>,
     pub sealing: Arc<SealingKeys>,
+    /// Whether clients are refused after a restore (`restoring.rs`).
+    pub is_restoring: AtomicBool,
     bodies_kib: Semaphore,
     pub access_log: Option<AccessLog>,
     pub identities: access_log::Identities,
@@ -104,6 +107,7 @@ impl Context {
             freshness: freshness::Freshness::default(),
             policy: domains.policy.clone(),
             sealing: Arc::new(sealing),
+            is_restoring: AtomicBool::new(false),
             bodies_kib: Semaphore::new(MAX_BODIES_KIB),
             access_log,
             identities: access_log::Identities::default(),

@@ -14,6 +14,7 @@ mod error;
 mod freshness;
 mod request;
 mod resources;
+mod restoring;
 mod rights;
 mod routes;
 mod serve;
@@ -90,6 +91,7 @@ pub fn logged_router(
 ) -> axum::Router {
     let domains = resources::routes();
     let context = Context::start(api, credentials, sealing, log.clone(), &domains);
+    restoring::start(&context);
     if let Some(log) = &log {
         tokio::spawn(access_log::alert_on_losses(Arc::downgrade(&context), log.clone()));
     }

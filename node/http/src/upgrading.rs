@@ -1,4 +1,5 @@
-//! A node whose cloud has not started the rules of its program refuses clients. It still says what it waits for.
+//! A node whose cloud has not started the rules of its program refuses clients, and so does one that completes a restore. It still
+//! says what it waits for.
 
 use crate::Context;
 use crate::error::Problem;
@@ -9,6 +10,7 @@ use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::Response;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tercet_api::reason::Reason;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::rejection::Code;
@@ -29,26 +31,30 @@ const ABOUT_THE_NODE: [&str; 11] = [
     "/v1/version",
 ];
 
+/// The routes that an operator may need to get restored clouds going.
+const FOR_RECOVERY: [&str; 2] = ["/v1/trust", "/v1/backups/not-a-copy"];
+
 const ADVICE: &str = "upgrade the other nodes, or put the earlier program back here (docs/operate/upgrade.md)";
 
 pub async fn refuse_clients(State(context): State<Arc<Context>>, request: Request, next: Next) -> Response {
-    let replica = &context.api.replica;
-    let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-    if replica.has_started() || (is_read && ABOUT_THE_NODE.contains(&request.uri().path())) {
-        return next.run(request).await;
-    }
+    let (path, is_read) = (request.uri().path(), matches!(*request.method(), Method::GET | Method::HEAD));
+    let is_for_recovery = context.api.replica.has_started() && FOR_RECOVERY.iter().any(|start| path.starts_with(start));
+    let passes = (is_read && ABOUT_THE_NODE.contains(&path)) || is_for_recovery;
+    let Some((reason, why)) = refusal(&context).filter(|_| !passes) else { return next.run(request).await };
 
     // Drain the body first. A client that is still sending could otherwise see a reset stream, and miss the answer.
     let (parts, body) = request.into_parts();
     let _ = crate::request::read_body(&parts.headers, body, 0).await;
 
-    let (reason, why) = why_not_started(replica);
     watch::refuse(&parts.headers, Problem::new(Code::NoLeader, why).because(reason))
 }
 
-/// Why this node refuses clients, until its cloud has started the rules.
-pub fn refusal(replica: &Replica) -> Option<String> {
-    (!replica.has_started()).then(|| why_not_started(replica).1)
+/// Why this node refuses clients, if it does.
+pub fn refusal(context: &Context) -> Option<(Reason, String)> {
+    if !context.api.replica.has_started() {
+        return Some(why_not_started(&context.api.replica));
+    }
+    context.is_restoring.load(Ordering::Acquire).then(|| (Reason::Recovering, crate::restoring::WAITS.into()))
 }
 
 /// A new cloud has not started either, and waits for its members or for a leader.

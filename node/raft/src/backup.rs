@@ -20,7 +20,7 @@ use std::io::{self, Read};
 use std::sync::Arc;
 use tercet_backup::Reader;
 use tercet_core::epochs::Opening;
-use tercet_core::records::Fatal;
+use tercet_core::records::{Fatal, Records};
 use tercet_core::roots::RootUpdate;
 use tercet_core::state::State;
 use tercetd_storage::wal::{Log, Position, SavedVote};
@@ -28,6 +28,8 @@ use tercetd_storage::{Engine, RowRef, refs};
 
 /// The Raft log position that a state restored from a backup has in its new Raft group.
 const RESTORED: Position = Position { term: 1, node: 1, index: 1 };
+
+pub type Inspect<'a> = &'a mut (dyn FnMut(&State, &dyn Records) -> anyhow::Result<()> + Send);
 
 /// Reads the applied state for a backup, while the state keeps changing.
 pub struct StateReader {
@@ -71,16 +73,18 @@ pub async fn restore(
     engine: Arc<dyn Engine>,
     log: &dyn Log,
 ) -> anyhow::Result<()> {
-    restore_under(backup, &[], opening, engine, log).await
+    restore_under(backup, &[], opening, engine, log, &mut |_, _| Ok(())).await
 }
 
-/// Like [`restore`], after these root updates of the cluster. The backup may be older than any of them.
+/// Like [`restore`], after these root updates of the cluster. The backup may be older than any of them. `inspect` sees the restored
+/// state, and can refuse it.
 pub async fn restore_under(
     mut backup: Reader<impl Read>,
     updates: &[RootUpdate],
     opening: &Opening,
     engine: Arc<dyn Engine>,
     log: &dyn Log,
+    inspect: Inspect<'_>,
 ) -> anyhow::Result<()> {
     replace(&*engine, &Stored::default(), &mut |take| {
         while let Some(rows) = backup.next_rows().map_err(|error| Fatal(error.to_string()))? {
@@ -95,6 +99,7 @@ pub async fn restore_under(
     let mut overlay = Overlay::open(&engine)?;
     let mut state = State::load(summary.trailer.trust.genesis, summary.header.cloud, String::new(), &overlay)?;
     state.restore_under(&mut overlay, &summary.note, updates, opening)?.map_err(|refusal| anyhow!("{refusal}"))?;
+    inspect(&state, &overlay)?;
 
     let members: BTreeMap<u64, String> = (1..).zip(opening.keys.iter().map(|(node, _)| node.to_string())).collect();
     let is_alone = members.len() == 1;

@@ -46,7 +46,7 @@ mod wire;
 use anyhow::{Context, anyhow};
 use apply::Store;
 pub use backup::StateReader;
-pub use backup::{restore, restore_under};
+pub use backup::{Inspect, restore, restore_under};
 use futures::future::BoxFuture;
 pub use group::Group;
 pub use machine::Overlay;

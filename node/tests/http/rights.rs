@@ -266,7 +266,12 @@ async fn only_administrators_take_and_record_backups() {
         }
         clouds.call("gcp-1", call).await
     };
-    let routes = [("GET", "/v1/backups/stream"), ("PUT", "/v1/backups/latest"), ("POST", "/v1/backups/not-a-copy")];
+    let routes = [
+        ("GET", "/v1/backups/stream"),
+        ("PUT", "/v1/backups/latest"),
+        ("POST", "/v1/backups/not-a-copy"),
+        ("POST", "/v1/backups/recovery-file"),
+    ];
     for (method, path) in routes {
         for token in ["a-0-0", "a-1-1", "a-3-3"] {
             call(Some(token), method, path).await.expect(403);

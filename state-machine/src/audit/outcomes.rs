@@ -11,8 +11,9 @@ use crate::base::declared::ObjectId;
 use crate::base::genesis::CloudSet;
 use crate::base::ids::{Hash, Tag, TenantId};
 use crate::base::records::{Fatal, Records};
+use crate::base::rules::REJECTED_EXPIRE_SINCE;
 use crate::base::withdrawal;
-use crate::finality::events::Body;
+use crate::finality::events::{Body, EventRecord, Level};
 use crate::finality::ledger::Ledger;
 use crate::register;
 
@@ -99,6 +100,41 @@ fn rejection(ledger: &Ledger, records: &dyn Records, at: u64, body: &Body) -> Re
         Some((record, place)) => Outcome::Rejected(ledger.body(records, record, place)?.content.into()),
         None => Outcome::Missing,
     })
+}
+
+/// Whether the audit log rejects an event that it does not list.
+pub(crate) enum Rejected {
+    No,
+    /// The position of the decision that rejected it.
+    At(u64),
+    /// This cloud lacks the body of a decision.
+    Unknown,
+}
+
+pub(crate) fn rejected_at(
+    ledger: &Ledger,
+    records: &dyn Records,
+    tenant: &TenantId,
+    event: &Tag,
+) -> Result<Rejected, Fatal> {
+    let is_quarantined = |record: EventRecord| record.level == Level::Quarantined && !record.is_erased();
+    if !ledger.has_confirmers(tenant)
+        || register::learnt_rules(records)? < REJECTED_EXPIRE_SINCE
+        || !ledger.record(records, event)?.is_some_and(is_quarantined)
+    {
+        return Ok(Rejected::No);
+    }
+
+    for tag in ledger.decision_tags(tenant, event) {
+        let Some(at) = position(records, &tag)? else { continue };
+        let Some(body) = body_of(ledger, records, &entries(records, at, 1)?[0])? else { return Ok(Rejected::Unknown) };
+        match rejection(ledger, records, at, &body)? {
+            Outcome::Rejected(_) => return Ok(Rejected::At(at)),
+            Outcome::Missing => return Ok(Rejected::Unknown),
+            _ => {}
+        }
+    }
+    Ok(Rejected::No)
 }
 
 /// The decisions on a content that this cloud holds, in an order on which clouds agree.

@@ -2,7 +2,7 @@
 //! backup. The record is local to each cloud, and only informational.
 
 use crate::base::declared::{Declared, Needs, ObjectId};
-use crate::base::ids::{HolderId, TenantId};
+use crate::base::ids::{Hash, HolderId, TenantId};
 use crate::base::records::{Fatal, Records};
 use crate::base::rejection::Answer;
 use crate::base::table::{Prefix, Record, Table};
@@ -61,6 +61,14 @@ const LATEST: Table<Backup> = Table::new(Prefix::LatestBackup);
 
 impl Record for Backup {}
 
+const RECOVERY_FILE: Table<Packed> = Table::new(Prefix::RecoveryFile);
+
+/// Identifies the root keys and TLS authorities that were in use when the cluster folder was last packed.
+#[derive(Serialize, Deserialize)]
+struct Packed(Hash);
+
+impl Record for Packed {}
+
 /// A backup that a client has stored and verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -82,6 +90,8 @@ pub enum Command {
     Record(Backup),
     /// Records a backup that was taken under the named backup policy.
     RecordUnder(String, Backup),
+    /// Records that a recovery file was written for the keys with this hash.
+    RecordRecoveryFile(Hash),
 }
 
 /// Backups emit no facts, so watchers are not notified of them.
@@ -97,12 +107,20 @@ impl Fact {
 /// Records the latest backup. It replaces the stored one even if it is dated earlier, because a clock that was ahead
 /// must not hide all later backups.
 pub(crate) fn apply(view: DomainView<'_, Fact>, command: &Command) -> Answer {
-    let (Command::Record(backup) | Command::RecordUnder(_, backup)) = command;
-    if let Command::RecordUnder(policy, _) = command {
-        LATEST.put(view.records, policy.as_bytes(), backup);
+    match command {
+        Command::Record(backup) => LATEST.put(view.records, &[], backup),
+        Command::RecordUnder(policy, backup) => {
+            LATEST.put(view.records, policy.as_bytes(), backup);
+            LATEST.put(view.records, &[], backup);
+        }
+        Command::RecordRecoveryFile(keys) => RECOVERY_FILE.put(view.records, &[], &Packed(*keys)),
     }
-    LATEST.put(view.records, &[], backup);
     Ok(())
+}
+
+/// The hash of the keys for which the latest recovery file was written.
+pub fn recovery_file(records: &dyn Records) -> Result<Option<Hash>, Fatal> {
+    Ok(RECOVERY_FILE.get(records, &[])?.map(|packed| packed.0))
 }
 
 pub fn latest(records: &dyn Records) -> Result<Option<Backup>, Fatal> {

@@ -46,7 +46,7 @@ impl<'a, 't> Eraser<'a, 't> {
         let Some(waiting) = WAITING.get(self.tx.records, &key)? else { return Ok(()) };
         match judge(self.tx.ledger, self.tx.records, &waiting)? {
             Verdict::Wait(_) => return Ok(()),
-            Verdict::Nothing => {}
+            Verdict::Nothing => waiting::add_decided_event(self.tx, tenant, tag)?,
             Verdict::Erase(order, record, body) => self.erase(tenant, order, *record, &body)?,
         }
         WAITING.remove(self.tx.records, &key);
@@ -95,7 +95,7 @@ impl<'a, 't> Eraser<'a, 't> {
         let is_message = key.is_some_and(|(of, key)| QueueName::of_event(of, key).is_some());
         let order = earliest(request(self.tx.records, tenant, &tag)?, Some(expired));
         match judge_under(self.tx.ledger, self.tx.records, tenant, record, order)? {
-            Verdict::Nothing => {}
+            Verdict::Nothing => waiting::add_decided_event(self.tx, tenant, &tag)?,
             Verdict::Erase(order, record, body) if !is_message => self.erase(tenant, order, *record, &body)?,
             Verdict::Erase(..) | Verdict::Wait(_) => {
                 Waiting { tenant: tenant.clone(), tag, secret: None }.store(self.tx.records);

@@ -3,18 +3,19 @@
 use super::{Command, MAX_PAGE};
 use crate::audit;
 use crate::audit::erasure::{self, Cause, Order};
+use crate::audit::outcomes::{self, Rejected};
 use crate::base::confirmer;
 use crate::base::declared::{ObjectId, read_spec};
 use crate::base::ids::{EventKey, Tag, TenantId};
 use crate::base::records::{Fatal, Records, RecordsMut};
-use crate::base::rules::QUARANTINED_SINCE;
+use crate::base::rules::{DOUBLE_VOTES_SINCE, QUARANTINED_SINCE, REJECTED_EXPIRE_SINCE};
 use crate::base::table::{Prefix, Record, Table, named};
 use crate::base::transparency;
 use crate::domains::secrets::SECRET;
 use crate::domains::services::kind::ROLLOUT;
 use crate::domains::services::rollout::RolloutSpec;
 use crate::domains::tenants::Confirm;
-use crate::finality::events::{self, Body, EventRecord, Level};
+use crate::finality::events::{self, Body, EventRecord, Level, RecordedVote};
 use crate::finality::ledger::{Fact, Ledger, Tx};
 use crate::hooks::secret_values;
 use crate::queues::{QueueName, Queues};
@@ -120,7 +121,12 @@ pub(super) fn is_seen(records: &dyn Records, order: &Order) -> Result<bool, Fata
 pub(super) fn judge(ledger: &Ledger, records: &dyn Records, waiting: &Waiting) -> Result<Verdict, Fatal> {
     let record = ledger.record(records, &waiting.tag)?;
     let Some(secret) = &waiting.secret else {
-        let order = erasure::order(records, &waiting.tenant, &waiting.tag)?;
+        let expired = match outcomes::rejected_at(ledger, records, &waiting.tenant, &waiting.tag)? {
+            Rejected::At(position) => expiry_of_rejection(records, &waiting.tenant, position)?,
+            Rejected::Unknown => return Ok(Verdict::Wait(Obstacle::BodyMissing)),
+            Rejected::No => None,
+        };
+        let order = erasure::earliest(erasure::order(records, &waiting.tenant, &waiting.tag)?, expired);
         return Ok(match judge_under(ledger, records, &waiting.tenant, record, order)? {
             Verdict::Erase(..) if !erasure::is_listed_for(records, &waiting.tenant)? => {
                 Verdict::Wait(Obstacle::NotListed)
@@ -132,6 +138,31 @@ pub(super) fn judge(ledger: &Ledger, records: &dyn Records, waiting: &Waiting) -
     let deletion = deleted.iter().find(|(value, _)| tag_of_value(ledger, value) == Some(waiting.tag));
     let order = deletion.map(|(_, deletion)| Order::by(Cause::DeletedSecret, deletion));
     judge_under(ledger, records, &TenantId::new(SYSTEM).expect("a valid name"), record, order)
+}
+
+/// A rejected event is not in the audit log, so it expires with the decision that rejected it. Rejections that older rules have listed
+/// stay, because a retention did not cover them when it was declared.
+fn expiry_of_rejection(records: &dyn Records, tenant: &TenantId, position: u64) -> Result<Option<Order>, Fatal> {
+    let Some(cut) = audit::cut_at(records, position)? else { return Ok(None) };
+    if register::rules_of(records, &cut.change)? < REJECTED_EXPIRE_SINCE {
+        return Ok(None);
+    }
+    Ok(erasure::expiry_at(records, tenant, position)?.map(|(order, _)| order))
+}
+
+/// If this record is a decision on an event outside the audit log, queues that event. [`judge`] then finds out whether it has expired.
+pub(super) fn add_decided_event(tx: &mut Tx<'_>, tenant: &TenantId, tag: &Tag) -> Result<(), Fatal> {
+    if !tx.ledger.has_confirmers(tenant) || register::learnt_rules(tx.records)? < REJECTED_EXPIRE_SINCE {
+        return Ok(());
+    }
+
+    let record = tx.ledger.seen(tx.records, tag)?;
+    if let Some(event) = record.and_then(|record| decided_event(tx.ledger, tenant, &record))
+        && audit::position(tx.records, &event)?.is_none()
+    {
+        Waiting { tenant: tenant.clone(), tag: event, secret: None }.store(tx.records);
+    }
+    Ok(())
 }
 
 /// Decides whether an event can be erased under `order` now. The order applies only to events of the tenant `owner`.
@@ -210,9 +241,20 @@ pub(super) fn is_never_final(ledger: &Ledger, records: &dyn Records, record: &Ev
     let rejects =
         |cloud| record.vote_of(cloud).is_some_and(|vote| vote.verdict() == transparency::Verdict::RejectOperator);
     let is_rejected = || ledger.genesis().clouds().all(|cloud| ledger.is_flagged(cloud) || rejects(cloud));
+
+    // A quorum would need a rejecting cloud's second vote, and the silent cloud's audit of it. From rules 13 on, a cloud that has audited
+    // the first vote never gives that.
+    let is_audited_rejection = |vote: &RecordedVote| {
+        let knowing = ledger.audited_by(vote).union(ledger.genesis().set([&vote.cloud]));
+        vote.verdict() == transparency::Verdict::RejectOperator && knowing.holds_all(ledger.genesis().everybody())
+    };
+    let rules = register::learnt_rules(records)?;
+    let is_rejected_for_all =
+        || rules >= DOUBLE_VOTES_SINCE && ledger.is_rejected(record) && record.votes.iter().all(is_audited_rejection);
+
     Ok(record.level == Level::Quarantined
-        && (record.marks.actionable || is_rejected())
-        && register::learnt_rules(records)? >= QUARANTINED_SINCE)
+        && (record.marks.actionable || is_rejected() || is_rejected_for_all())
+        && rules >= QUARANTINED_SINCE)
 }
 
 /// The index in `record.contents` of the event's content that the audit log lists, or else that a quorum confirmed.

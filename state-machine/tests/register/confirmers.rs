@@ -348,6 +348,46 @@ fn a_decision_does_not_expire_before_its_event() {
 }
 
 #[test]
+fn a_rejected_event_expires_with_its_second_rejection_although_the_third_confirmer_is_silent() {
+    let mut cluster = declared();
+    cluster.must("sam", &[("retention", "pay/events", json!({"keepMs": 1_000, "allowShort": true}))]);
+    submit(&mut cluster, "p1");
+    decide(&mut cluster, PARTIES[0], "p1", Verdict::Reject).unwrap();
+    expire_all(&mut cluster);
+    assert!(!record(&cluster, "aws", "p1").is_erased(), "it is undecided");
+
+    decide(&mut cluster, PARTIES[1], "p1", Verdict::Reject).unwrap();
+    super::audit::cut(&mut cluster.0);
+    work_everywhere(&mut cluster.0);
+    assert!(!record(&cluster, "aws", "p1").is_erased(), "the rejection is new");
+
+    expire_all(&mut cluster);
+    assert_erased(&cluster, "p1");
+    renew(&mut cluster.0, "gcp");
+    work_everywhere(&mut cluster.0);
+    assert_erased(&cluster, "p1");
+}
+
+#[test]
+fn a_rejected_event_is_not_erased_before_the_third_cloud_has_audited_both_rejections() {
+    let mut cluster = declared();
+    submit(&mut cluster, "p1");
+    for party in &PARTIES[..2] {
+        let rejection = signed(&cluster, *party, "p1", Verdict::Reject);
+        send(&mut cluster, party.0, rejection).unwrap();
+    }
+    let obstacle = |cluster: &Cluster| {
+        let (state, records) = at(&cluster.0, "aws");
+        erasing::obstacle((state, state.queues()), records, &pay(), &EventKey::new("", "p1").unwrap()).unwrap()
+    };
+
+    cluster.0.clouds.exchange(&["aws", "azure"]);
+    assert_eq!(obstacle(&cluster), Some(Obstacle::Undecided));
+    cluster.0.clouds.exchange(&NAMES);
+    assert_eq!(obstacle(&cluster), None);
+}
+
+#[test]
 fn an_export_verifies_only_with_two_parties_decisions_on_its_own_content() {
     let mut cluster = confirmed("p1");
     submit(&mut cluster, "p2");

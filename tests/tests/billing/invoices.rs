@@ -59,6 +59,7 @@ fn a_month_closes_and_its_customer_verifies_the_invoice_offline_without_seeing_a
     assert!(cli.run(&export).expect(3).stderr.contains("is a draft"));
 
     let backup = cluster.scratch().join("aws.backup").display().to_string();
+    cluster.pack();
     cli.run(&["backup", "create", &backup, "--cloud", "aws", "--plain"]).ok();
 
     // Two clouds close the month alone.

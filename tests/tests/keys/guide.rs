@@ -78,8 +78,8 @@ fn three_people_hold_the_root_keys_and_with_them_renew_and_restore_a_cluster_who
     succeeds(
         &cluster,
         "(umask 077; echo 'a long passphrase of words' > pass)
-         tercet backup create gcp.backup --cloud gcp --passphrase-file pass
-         tercetd pack cluster.recovery --passphrase-file pass",
+         tercetd pack cluster.recovery --passphrase-file pass
+         tercet backup create gcp.backup --cloud gcp --passphrase-file pass",
     );
     cluster.stop();
     let restore = "rm -r .tercet

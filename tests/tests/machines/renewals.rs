@@ -53,6 +53,7 @@ fn a_restored_state_is_sent_until_its_epoch_has_started_and_never_afterwards() {
     let mut machines = Machines::start(|_| {});
     let (cli, root) = (machines.administer(), machines.root.path().to_owned());
     seal(&cli, "before");
+    shell(&root, "tercetd pack recovery --passphrase-file made/admin.token --config made/cluster.toml").unwrap();
     shell(&root, "tercet --context made/context.toml backup create aws.backup --cloud aws --plain").unwrap();
     machines.nodes[0].stop();
     let send = "tercetd join export --config made/cluster.toml --node aws-1 | tercetd join accept --data-dir aws";
@@ -118,7 +119,7 @@ fn the_manual_restores_empty_machines_from_one_backup_and_the_recovery_file() {
     ] {
         assert_eq!(sh(command).unwrap().contains("recovery file is out of date"), outdates, "{command}");
     }
-    sh(example("Take a backup")).unwrap();
+    refuses(example("Take a backup"), "the backup is stored, but restores nothing");
     refuses(example("Verify a backup"), "lacks the current roots/gcp.key");
     refuses("tercetd pack aws.backup --passphrase-file backup.passphrase", "is not replaced");
     refuses("tercetd unpack cluster.recovery --passphrase-file .tercet/admin.token", "the passphrase is wrong");

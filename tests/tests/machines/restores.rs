@@ -80,6 +80,38 @@ fn renew(backup: &str, recovery: &str) -> String {
     format!("tercetd renew --cloud aws --from-backup {backup} --recovery-file {recovery} --passphrase-file pass")
 }
 
+#[test]
+fn a_restore_repeats_later_revocations_and_erasures_before_it_serves() {
+    let mut site = Site::start();
+    site.ok(&[
+        "for name in leaver moved; do mkdir $name; tercet account create $name --right default=operator --context-out $name/app.toml; done
+         for id in here there kept; do tercet event submit --id $id --payload '\"private\"' --wait sealed; done
+         echo hunter2 | tercet secret set default/db --file -
+         mkdir laptop; cp -r .tercet/context.toml .tercet/trust.json .tercet/ca .tercet/admin.token .tercet/account.key laptop",
+        &pack("file"),
+        &backup("backup"),
+        "tercet delete account leaver; tercet event erase here --timeout 60s; tercet secret delete default/db --yes",
+        // The folder learns of these only when it is packed. The backup lacks the tenant of the new right.
+        "export TERCET_CONTEXT=laptop/context.toml; tercet event erase there --timeout 60s; tercet tenant create later
+         echo 'account = [{ name = \"moved\", rights = { later = \"viewer\" } }]' | tercet apply -f -",
+        &pack("file"),
+    ]
+    .join("\n"));
+
+    site.lose_everything();
+    let plan = site.restore("backup", "file").unwrap();
+    assert!(plan.contains("- account leaver") && plan.contains("erased events: 2"), "{plan}");
+
+    for cloud in CLOUDS {
+        site.ok(&format!("tercet --cloud {cloud} event get kept"));
+        site.refuses(&format!("tercet --cloud {cloud} event get here"), "erased");
+        site.refuses(&format!("tercet --cloud {cloud} event get there"), "erased");
+    }
+    site.refuses("tercet --context leaver/app.toml event submit --payload 1", "unauthorized");
+    site.refuses("tercet --context moved/app.toml event submit --payload 1", "forbidden");
+    site.ok("! tercet secret list | grep db");
+}
+
 /// Takes a backup after `command`, and restores it with the files from before and after. `backup verify` must accept exactly those
 /// with which a program's current access file and the restored folder can submit. Returns its output for the file from before.
 fn verdict_on_older_file(command: &str) -> Result<String, String> {

@@ -209,6 +209,7 @@ impl Contents {
             check(shown.contains("aws"), || shown)
         });
         let declared = objects(&cli, "aws");
+        cluster.pack();
         assert!(declared.iter().all(|objects| objects.as_array().is_some_and(|it| it.len() == 1)), "{declared:?}");
         Self { declared, certificate, month, status, billed }
     }

@@ -50,6 +50,7 @@ fn a_cloud_spoils_only_its_own_backup_and_one_that_fails_a_check_is_not_saved() 
     std::fs::write(&policy, declared).unwrap();
     cluster.cli().run(&["account", "create", "timer"]).ok();
     cluster.cli().run(&["apply", "-f", &policy]).ok();
+    cluster.pack();
     let Some(liar) = StandIn::start(&cluster, "aws-1") else { return };
     for (lie, says) in [("backup-not-encrypted", "no `age` file"), ("backup-of-gcp", "names another cloud")] {
         liar.tell(lie);

@@ -25,6 +25,7 @@ fn all_three_clouds_are_replaced_under_load_and_an_earlier_backup_still_restores
     succeeds(&cluster, BEFORE);
     let (mut load, idle) = (Load::start(&cluster), Cli::with_context(copy_context(&cluster, "idle")));
     load.goes_on();
+    cluster.pack();
     succeeds(&cluster, "tercet backup create aws.backup --cloud aws --plain");
 
     for (cloud, replace) in CLOUDS.into_iter().zip([in_place, in_steps, elsewhere]) {
@@ -129,6 +130,7 @@ fn elsewhere(cluster: &mut Cluster, _: &Load) {
 
     // These clients ask only for the replaced cloud, of which they know no running node.
     succeeds(cluster, &format!("kill -9 {pid}"));
+    cluster.pack();
     succeeds(
         cluster,
         "tercet --context reader/context.toml event get moved --cloud gcp

@@ -58,12 +58,12 @@ impl Cli {
 
     /// Watches the context's folder, if this command may write keys or lists there.
     pub fn watch_folder(&self) -> Option<Watch> {
-        use Noun::{account, agent, device, member, rotate, secret, tenant};
+        use Noun::{account, agent, device, member, rotate, secret, tenant, token};
         match self.command {
             Command::Apply(_)
-            | Command::Noun(account(_) | agent(_) | device(_) | member(_) | rotate(_) | secret(_) | tenant(_)) => {
-                Watch::begin(&self.globals.context_folder()?)
-            }
+            | Command::Delete(_)
+            | Command::Noun(account(_) | agent(_) | device(_) | member(_) | rotate(_))
+            | Command::Noun(secret(_) | tenant(_) | token(_)) => Watch::begin(&self.globals.context_folder()?),
             _ => None,
         }
     }

@@ -9,12 +9,12 @@ use reqwest::Method;
 use serde::Deserialize;
 use std::time::Duration;
 pub use tercet_api::agents::Agent as AgentView;
-use tercet_api::agents::{AgentRequest, Agents, Leader, Leaders, ListedLeader};
+use tercet_api::agents::{Agents, Leader, Leaders, ListedLeader};
 use tercet_api::leases::{
     ClaimRequest, GrantRequest, LeaseAnswer, LeaseHistory, LeaseRequest, Leases, ReleaseRequest, VoteAnswer,
 };
 pub use tercet_api::leases::{Lease as LeaseView, LeaseVote as VoteView};
-use tercet_core::agents::{Agent, AgentSecret, Candidate, Report};
+use tercet_core::agents::{AgentSecret, Candidate, Report};
 use tercet_core::certificate::TrustBundle;
 use tercet_core::ids::{FedId, Hash, HolderId, LeaseId, TenantId};
 use tercet_core::leases::{Asked, Change, Claim, Grant, Release, SignedClaim, SignedVote, Spec};
@@ -146,12 +146,6 @@ impl OneCloud {
     /// The holder and the candidates of every role that the token may see, as one cloud knows them.
     pub async fn leaders(&self) -> Reply<Vec<ListedLeader>> {
         self.list_all(&Call::get(&["federation", "leader"]), |page: Leaders| (page.leaders, page.next)).await
-    }
-
-    /// Registers an agent on one cloud, or changes it.
-    pub async fn put_agent(&self, agent: &Agent) -> Reply<()> {
-        let path = ["v1", "tenants", agent.tenant.as_str(), "agents", agent.agent.as_str()];
-        Ok(self.send(&Call::new(Method::PUT, &path).json(&AgentRequest::from(agent)).once()).await?.map(drop))
     }
 
     /// Whether a cloud has this secret for the agent. Clouds never reveal secrets, so this sends a deliberately old

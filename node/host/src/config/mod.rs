@@ -76,6 +76,8 @@ pub const STATE_DIR: &str = "state";
 /// The directory that holds the Raft log and the applied state while a backup is being restored.
 #[doc(hidden)]
 pub const RESTORE_DIR: &str = "restoring";
+/// The signed changes that must be in force before a node of a restored cluster serves.
+pub const REPEAT_FILE: &str = "repeat.json";
 
 /// The node and federation that a data directory belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

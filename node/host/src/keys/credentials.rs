@@ -30,6 +30,10 @@ impl Credentials {
         Self { folders: Mutex::new((root, data)), certificates, tokens, kept: Mutex::default() }
     }
 
+    pub fn data_folder(&self) -> PathBuf {
+        lock(&self.folders).1.clone()
+    }
+
     /// Records the newest client authority that an agent says it trusts.
     pub fn hear(&self, agent: &str, authority: Option<&str>) {
         let mut kept = lock(&self.kept);

@@ -60,11 +60,14 @@ pub struct Backups {
     pub latest: Option<BackupRecord>,
     /// Its age, by the answering node's clock.
     pub age_ms: Option<u64>,
+    /// Whether `tercetd pack` has run since the root keys or the TLS authorities last changed. A restore needs its file.
+    pub has_recovery_file: bool,
 }
 
 impl Backups {
     pub fn new(cloud: CloudId, latest: Option<BackupRecord>, now: WallMillis) -> Self {
-        Self { cloud, latest, age_ms: latest.map(|latest| now.0.saturating_sub(latest.taken_at.0)) }
+        let age_ms = latest.map(|latest| now.0.saturating_sub(latest.taken_at.0));
+        Self { cloud, latest, age_ms, has_recovery_file: false }
     }
 }
 

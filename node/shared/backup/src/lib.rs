@@ -14,6 +14,8 @@ mod frames;
 mod keys;
 #[doc(hidden)]
 pub mod recovery;
+#[doc(hidden)]
+pub mod revocations;
 
 pub use cipher::{Passphrase, SALT_BYTES};
 pub use frames::{is_age, is_backup};

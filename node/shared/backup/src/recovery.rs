@@ -52,6 +52,7 @@ const OPTIONAL: &[&str] = &[
     "context.toml",
     "members.json",
     "renewals",
+    crate::revocations::FILE,
     "roots",
     "sealing-keys.json",
     "tenants",

@@ -179,6 +179,8 @@ pub enum Prefix {
     /// The row with the administrator's statement that started this cloud's rules.
     Switch = 0x8e,
     LatestBackup = b'*',
+    /// The row with the hash of the cluster's keys when its folder was last packed.
+    RecoveryFile = 0xb4,
     RootUpdates = 0x80,
     /// The row with the retired epochs of replaced clouds, and the heads that their successors named.
     Replaced = 0x81,

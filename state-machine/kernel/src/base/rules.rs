@@ -202,3 +202,5 @@ pub const INDEX_SINCE: u32 = 13;
 pub const SAFE_QUEUES_SINCE: u32 = 13;
 /// From this version of the register rules, a set lists the fields that its files have stated.
 pub const STATED_FIELDS_SINCE: u32 = 13;
+/// From this version of the register rules, a retention also erases the events that confirmers have rejected.
+pub const REJECTED_EXPIRE_SINCE: u32 = 13;

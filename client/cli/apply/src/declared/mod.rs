@@ -16,6 +16,7 @@ pub mod money;
 pub mod one;
 pub mod plan;
 pub mod read;
+mod revocations;
 mod seed;
 mod send;
 pub mod services;

@@ -1,5 +1,4 @@
-//! Declares a single object and its dependencies, for commands such as `tercet role create`. Without an administrator or a local account
-//! key, these commands write to each cloud separately instead.
+//! Declares a single object and its dependencies, for commands such as `tercet role create`.
 
 use super::existing::{Said, agreed, hear, tenant_spec};
 use super::file::{Entry, fields_of};
@@ -11,7 +10,7 @@ use serde_json::{Value, json};
 use std::path::Path;
 use std::time::Duration;
 use tercet::client::Patience;
-use tercet::objects::{Author, KEY_FILE, key_path};
+use tercet::objects::Author;
 use tercet::plan::Edit;
 use tercet::plan::spec_of;
 use tercet::tenants::described;
@@ -67,16 +66,16 @@ impl Cluster<'_> {
         Ok(plan)
     }
 
-    /// Returns the author for declared changes, or `None` if there is no local account key or the cluster has no
-    /// administrator.
-    pub async fn declarer(&self, account: &AccountArgs) -> Result<Option<Author>, Failure> {
-        let path = key_path(&self.context, account.account_key.as_deref());
-        // Only the default key file may be missing. One that the user names must exist.
-        if path == self.context.folder().join(KEY_FILE) && !path.exists() {
-            return Ok(None);
+    /// Returns the author for declared changes. It fails without an account key, or if the cluster has no administrator yet.
+    pub async fn declarer(&self, account: &AccountArgs) -> Result<Author, Failure> {
+        if self.administrators().await?.is_empty() {
+            let first = "tercet account recover NAME --root-key FILE --root-key FILE";
+            return Err(Failure::new(
+                REFUSED,
+                format!("the cluster has no administrator; name the first with `{first}`"),
+            ));
         }
-        let author = account.author(&self.context)?;
-        Ok(if self.administrators().await?.is_empty() { None } else { Some(author) })
+        account.author(&self.context)
     }
 
     /// Declares an object as `plan` says, and waits for each reachable cloud to apply it. It plans again after a
@@ -142,33 +141,31 @@ impl Cluster<'_> {
     }
 
     /// Returns the steps that must precede declaring an object of a tenant: none, or the adoption of the tenant.
-    /// Returns `None` if the tenant cannot be declared here, because no local file has its secret or the clouds
-    /// disagree.
-    pub async fn tenancy(&self, tenant: &TenantId) -> Result<Option<Vec<Step>>, Failure> {
+    /// It fails if the tenant cannot be declared here, because no local file has its secret or the clouds disagree.
+    pub async fn tenancy(&self, tenant: &TenantId) -> Result<Vec<Step>, Failure> {
         let id = ObjectId::new(TENANT, tenant.as_str());
         let there = self.object(&id).await?;
         if there.as_ref().is_some_and(|there| there.spec.is_some()) {
-            return Ok(Some(Vec::new()));
+            return Ok(Vec::new());
         }
-        let alone = |why: &str| {
-            tercet::tell!(
-                "tenant {tenant} is not declared, so this is written to each cloud separately: {why}; see `tercet adopt --plan`"
-            );
-            Ok(None)
+
+        let undeclared = |why: &str| {
+            Failure::new(REFUSED, format!("tenant {tenant} is not declared: {why}; see `tercet adopt --plan`"))
         };
         if described(&self.context, tenant)?.is_none() {
-            // No notice is needed for a tenant that does not exist, because the clouds will refuse the request.
-            let is_there = self.knows_tenant(tenant).await?;
-            return if is_there { alone("no local file holds its secret") } else { Ok(None) };
+            let create = Command::new("tercet tenant create").arg(tenant);
+            return Err(match self.knows_tenant(tenant).await? {
+                true => undeclared("no local file holds its secret"),
+                false => Failure::new(REFUSED, format!("there is no tenant {tenant}; create it with `{create}`")),
+            });
         }
+
         let mut said = Said::new();
         for (_, shown) in self.each_cloud(|cloud| async move { cloud.tenant(tenant).await }).await {
             shown.into_iter().for_each(|shown| hear(&mut said, shown.map(|shown| tenant_spec(&json!(shown)))));
         }
-        match agreed(TENANT, &said, |clouds| self.client.is_quorum(clouds)) {
-            Ok(spec) => Ok(Some(put(id, spec, there, &[])?)),
-            Err(why) => alone(&why),
-        }
+        let spec = agreed(TENANT, &said, |clouds| self.client.is_quorum(clouds)).map_err(|why| undeclared(&why))?;
+        put(id, spec, there, &[])
     }
 }
 

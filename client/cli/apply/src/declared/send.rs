@@ -299,6 +299,10 @@ impl Sender<'_> {
             let is_nothing = error.outcome() == Outcome::None;
             (self.refused(steps, error), is_nothing)
         })?;
+        if answer.standing == Standing::InForce {
+            self.cluster.log_revocations(steps);
+        }
+
         let needs_seal = steps.iter().any(|step| step.names_administrators() || seed::is_created_by(step));
         if answer.standing == Standing::InForce && needs_seal {
             answer = self.until_seen(answer).await;

@@ -21,10 +21,13 @@ use tercet_api::schemas::Bytes;
 use tercet_core::accounts;
 use tercet_core::backups::{self, Backup};
 use tercet_core::command::Command;
+use tercet_core::ids::Hash;
 use tercet_core::quote::shown;
 use tercet_core::rejection::Code;
+use tercet_core::wire::sha256;
 use tercetd_federation::domains::backups::{Policy, policies};
 use tercetd_federation::peers::NoBackup;
+use tercetd_host::keys::fingerprint;
 use tercetd_raft::ProposeError;
 
 const MAX_RECORD_BYTES: usize = 1 << 10;
@@ -38,6 +41,7 @@ pub fn routes() -> Routes {
     routes![
         get(Account, LocalState),
         record(Account, LocalState): [Forbidden, NotFound],
+        record_recovery_file(Account, LocalState): [Forbidden],
         stream(Account, LocalState): [EpochNotOpen, Forbidden, NotFound, NotLeader],
         not_a_copy(Account, LocalState): [Forbidden]
     ]
@@ -139,7 +143,35 @@ fn recipients(context: &Context, caller: &Caller, name: &str) -> Result<Vec<[u8;
 pub async fn get(State(context): State<Arc<Context>>) -> Result<Json<Backups>, Problem> {
     let latest = context.api.replica.read(|view| backups::latest(view.records))?;
     let latest = latest.map(|it| BackupRecord::new(it.taken_at, it.bytes, it.events));
-    Ok(Json(Backups::new(context.cloud.clone(), latest, context.api.env.wall.now())))
+
+    let mut answer = Backups::new(context.cloud.clone(), latest, context.api.env.wall.now());
+    let packed = context.api.replica.read(|view| backups::recovery_file(view.records))?;
+    answer.has_recovery_file = packed == Some(keys_in_use(&context));
+    Ok(Json(answer))
+}
+
+/// Identifies the keys without which no restore works: the root keys and the TLS authorities.
+fn keys_in_use(context: &Context) -> Hash {
+    let roots = context.api.federation.members().roots();
+    let root_keys = Vec::from_iter(roots.genesis().clouds().map(|cloud| roots.key(cloud)));
+
+    let planes = context.credentials.iter().flat_map(|it| [&it.certificates.peer, &it.certificates.client]);
+    let authorities = Vec::from_iter(planes.map(|plane| Vec::from_iter(plane.authorities().iter().map(fingerprint))));
+    sha256(serde_json::json!([root_keys, authorities]).to_string().as_bytes())
+}
+
+/// Records that a recovery file has the cluster's current keys. `tercetd pack` sends this. Only for cluster administrators.
+#[utoipa::path(post, path = "/v1/backups/recovery-file", tag = "backups", responses((status = 200, body = Backups)))]
+pub async fn record_recovery_file(
+    State(context): State<Arc<Context>>,
+    caller: Caller,
+    headers: HeaderMap,
+) -> Result<Json<Backups>, Problem> {
+    caller.expect_administrator("record a recovery file")?;
+    expect_plain(&headers)?;
+
+    context.commit(None, Command::Backups(backups::Command::RecordRecoveryFile(keys_in_use(&context)))).await?;
+    get(State(context)).await
 }
 
 /// Records that a backup of this cloud was stored and verified. For cluster administrators and the accounts of backup policies.

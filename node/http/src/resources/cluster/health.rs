@@ -167,7 +167,7 @@ async fn checks(context: &Context) -> Result<Vec<Check>, Problem> {
     let stall = stall(replica);
     let queue_ok = queued < crate::submits::MAX_QUEUED;
     let check = |name: &str, ok, detail: String| Check { name: name.to_owned(), ok, detail };
-    let start = crate::upgrading::refusal(replica);
+    let start = crate::upgrading::refusal(context).map(|(_, why)| why);
     Ok(vec![
         check("rules", start.is_none(), start.unwrap_or_else(|| "started".into())),
         check("leader", leader.is_some(), leader_detail),

@@ -28,7 +28,7 @@ once, and their grants then prove its fault. `strict` needs all three clouds; us
 twice. `cloud` is granted by one cloud alone.
 
 Scope and lease cannot be changed later. Running the command again changes only the preferred holder, if you name one. It \
-declares the role, as `tercet apply` does; without an account key it creates the role on each cloud separately.")]
+declares the role, as `tercet apply` does.")]
 pub struct Create {
     /// global, strict, cloud:NAME, or cloud for the one that --cloud names [default: global, or the current value]
     #[arg(long, value_name = "SCOPE")]
@@ -95,13 +95,12 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
     }
     let clouds: Vec<&CloudId> = client.clouds().iter().map(|cloud| &cloud.name).collect();
     if !command.which.plan {
-        let is_declared = match cluster.declarer(&command.account).await? {
-            Some(author) => declare(&cluster, &author, &spec, asked.why.as_deref().unwrap_or_default()).await?,
-            None => false,
-        };
+        let author = cluster.declarer(&command.account).await?;
+        declare(&cluster, &author, &spec, asked.why.as_deref().unwrap_or_default()).await?;
+
         // The preferred holder is a runtime setting and is not declared, so it is sent to each cloud.
-        if !is_declared || command.preferred.is_some() {
-            put_everywhere(client, &spec, &asked, !is_declared).await?;
+        if command.preferred.is_some() {
+            put_everywhere(client, &spec, &asked, false).await?;
         }
     }
     if globals.is_json() {
@@ -133,9 +132,9 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
     ]))
 }
 
-/// Declares the role, and its tenant if needed. Returns false if they cannot be declared.
-async fn declare(cluster: &Cluster<'_>, author: &Author, spec: &Spec, why: &str) -> Result<bool, Failure> {
-    let Some(tenant) = cluster.tenancy(&spec.tenant).await? else { return Ok(false) };
+/// Declares the role, and its tenant if needed.
+async fn declare(cluster: &Cluster<'_>, author: &Author, spec: &Spec, why: &str) -> Result<(), Failure> {
+    let tenant = cluster.tenancy(&spec.tenant).await?;
     let id = ObjectId::new(ROLE, format!("{}/{}", spec.tenant, spec.lease));
     let fields = json!({ "scope": spec.scope, "leaseMs": spec.duration_ms });
     let steps = async || {
@@ -143,5 +142,5 @@ async fn declare(cluster: &Cluster<'_>, author: &Author, spec: &Spec, why: &str)
         Ok(if role.is_empty() { role } else { [tenant.clone(), role].concat() })
     };
     cluster.make(author, why, &id, steps).await?;
-    Ok(true)
+    Ok(())
 }

@@ -6,14 +6,15 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use tercet::client::Client;
 use tercet::context::Context;
-use tercet::tenants::{DEFAULT_MAX_PENDING, NewTenant, describe_again, described, prepare_from, read_or_make_key};
-use tercet_cli_apply::declared::one::no_secret;
+use tercet::tenants::{DEFAULT_MAX_PENDING, NewTenant, read_or_make_key};
+use tercet_cli_apply::declared::kinds::TENANT;
 use tercet_cli_apply::declared::{AccountArgs, Cluster};
 use tercet_cli_kit::everywhere::{self, Told};
 use tercet_cli_kit::exit::{Failure, REFUSED, USAGE};
 use tercet_cli_kit::keys::record_owners_key;
 use tercet_cli_kit::output;
 use tercet_cli_kit::session::Globals;
+use tercet_core::declared::ObjectId;
 use tercet_core::ids::{CloudId, TenantId};
 use tercet_core::quote::Command;
 use tercet_core::signature::PublicKey;
@@ -33,8 +34,7 @@ const ONE_ACCOUNT_SUFFICES: &str = "note: one operator's account can submit an e
 
 The key and the settings are written to tenants/NAME.key and tenants/NAME.json next to the context. The command is idempotent and reuses \
 these files. If the key is lost, it adds a new one; if both files are lost, use --new-key. A different --max-pending updates an existing \
-tenant. The tenant is declared as with `tercet apply`. Without an account key, it is written to each cloud separately, and you must run the \
-command again for a cloud that was unreachable.")]
+tenant. The tenant is declared as with `tercet apply`, so the command needs an account key.")]
 pub struct Create {
     /// The tenant's name
     #[arg(value_name = "NAME")]
@@ -83,54 +83,11 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
 }
 
 async fn create(globals: &Globals, cluster: &Cluster<'_>, command: &Create) -> Result<(), Failure> {
-    if let Some(author) = cluster.declarer(&command.account).await?
-        && declare::run(cluster, &author, command).await?
-    {
-        return Ok(());
+    // A stored tenant that is not declared, and whose secret is lost, can only get a key at each cloud.
+    if command.new_key && cluster.object(&ObjectId::new(TENANT, command.name.as_str())).await?.is_none() {
+        return add_key(globals, &cluster.context, &cluster.client, &command.name).await;
     }
-    if command.confirmers {
-        return Err(Failure::usage("--confirmers needs an administrator's key; pass it with --account-key"));
-    }
-    let (context, client) = (&cluster.context, &cluster.client);
-    if command.new_key {
-        return add_key(globals, context, client, &command.name).await;
-    }
-    let (key, description) = context.tenant_files(&command.name);
-    // A tenant that is created again, as after a renewal, keeps the settings in its local file.
-    let known = described(context, &command.name)?;
-
-    // A cloud that lags would take a second secret, and could then not tell that two events have the same id.
-    if known.is_none() && cluster.knows_tenant(&command.name).await? {
-        return Err(Failure::new(REFUSED, no_secret(&command.name, &description)));
-    }
-
-    let new = wanted(command, known.as_ref());
-    let had_key = key.exists();
-    let (mut tenant, fresh) = prepare_from(context, known, &new)?;
-    if command.max_pending.is_some_and(|wanted| wanted != tenant.max_pending) {
-        tenant.max_pending = new.max_pending;
-        describe_again(context, &tenant)?;
-    }
-    let told = everywhere::tell(client, async |cloud| client.only(cloud).put_tenant(&tenant).await).await;
-    let have_another = told.failed.iter().filter(|(_, error)| error.code() == Some("tenant_fixed"));
-    if fresh && client.is_quorum(have_another.map(|(cloud, _)| cloud)) {
-        // Remove the new files, or they would be mistaken for those of the existing tenant.
-        let _ = std::fs::remove_file(&description);
-        if !had_key {
-            let _ = std::fs::remove_file(&key);
-        }
-        return Err(Failure::new(REFUSED, no_secret(&tenant.id, &description)));
-    }
-    if fresh {
-        tercet::tell!("wrote {} (secret, keep it)", description.display());
-    } else {
-        tercet::tell!("using the existing {}", description.display());
-    }
-    if !fresh && !had_key && !tenant.unsigned {
-        tercet::tell!("the tenant's key was missing, so a new one was added: {}", key.display());
-    }
-    show(globals, context, &tenant, false, &told)?;
-    told.sum_up()
+    declare::run(cluster, &cluster.declarer(&command.account).await?, command).await
 }
 
 /// Builds the tenant that the command asks for, and keeps the settings in its existing local file.

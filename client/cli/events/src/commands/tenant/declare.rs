@@ -18,15 +18,11 @@ use tercet_core::declared::ObjectId;
 use tercet_core::ids::TenantId;
 use tercet_core::tenants::{Confirm, Tenant, TenantSpec};
 
-/// Declares the tenant in the register. Returns false if the caller must contact each cloud separately instead, as for
-/// `--new-key` on an undeclared tenant: only a declared one can get a key without its secret.
-pub async fn run(cluster: &Cluster<'_>, author: &Author, command: &Create) -> Result<bool, Failure> {
+/// Declares the tenant in the register.
+pub async fn run(cluster: &Cluster<'_>, author: &Author, command: &Create) -> Result<(), Failure> {
     let (context, tenant) = (&cluster.context, &command.name);
     let id = ObjectId::new(TENANT, tenant.as_str());
     if command.new_key {
-        if cluster.object(&id).await?.is_none() {
-            return Ok(false);
-        }
         has_no_description(context, tenant)?;
     }
     let made = cluster.make(author, "", &id, async || steps(cluster, command, &id).await).await?;
@@ -35,11 +31,10 @@ pub async fn run(cluster: &Cluster<'_>, author: &Author, command: &Create) -> Re
     let TenantSpec { confirm, keys, max_pending, unsigned, .. } = spec;
     if command.new_key {
         let key = read_signing_key(&context.tenant_files(tenant).0)?.public();
-        return show_key(cluster.globals, context, tenant, key, &made.told).map(|()| true);
+        return show_key(cluster.globals, context, tenant, key, &made.told);
     }
     let mut shown = Tenant { id: tenant.clone(), secret: TenantSecret::WITHHELD, confirm, keys, unsigned, max_pending };
-    // Keep the local description current, because a command without an account sends that file's settings to the
-    // clouds.
+    // Keep the local description current, because `tercetd up` sends that file's settings to a cloud that lacks the tenant.
     if let Some(known) = described(context, tenant)? {
         shown.secret = known.secret.clone();
         if shown != known {
@@ -47,7 +42,7 @@ pub async fn run(cluster: &Cluster<'_>, author: &Author, command: &Create) -> Re
         }
     }
     let has_confirmers = confirm == Confirm::Manual && has_confirmers(cluster, tenant).await?;
-    show(cluster.globals, context, &shown, has_confirmers, &made.told).map(|()| true)
+    show(cluster.globals, context, &shown, has_confirmers, &made.told)
 }
 
 /// A deleted list counts too.

@@ -120,6 +120,9 @@ impl Bench<'_> {
         let sent = send_count(&self.globals, &sign, count, &Arc::default()).await?.done;
         let (events, status) = self.until_sealed(sent).await?;
 
+        // The cluster is thrown away, so any private file will do as the passphrase.
+        self.time("pack", &tercetd, &["pack", "recovery", "--passphrase-file", ".tercet/admin.token"], None).await?;
+
         let node = status.clouds[0].nodes[0].pid;
         let create =
             ["backup", "create", "backup", "--plain", "--cloud", CLOUDS[0], "--context", ".tercet/context.toml"];

@@ -21,7 +21,7 @@ use tercet_api::unverified::ANSWERED_BY;
 use tercet_backup::envelope::{self, Part, Receipt};
 use tercet_backup::{Error, Passphrase, Reader, SALT_BYTES, Summary, Writer, is_age, is_backup};
 use tercet_cli_apply::declared::AccountArgs;
-use tercet_cli_kit::exit::{Failure, OTHER, REFUSED};
+use tercet_cli_kit::exit::{Failure, OTHER, REFUSED, WAITING};
 use tercet_cli_kit::output;
 use tercet_cli_kit::session::Globals;
 use tercet_core::ids::{CloudId, FedId};
@@ -38,6 +38,8 @@ const MAX_CLOCK_OFFSET: Duration = Duration::from_secs(3600);
 const MAX_FACTOR: u32 = 4;
 const EXTRA_TIME: Duration = Duration::from_secs(20);
 const EXTRA_BYTES: u64 = 64 << 20;
+/// How long the third cloud may take to say whether it knows of a recovery file.
+const LAST_ANSWER: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -46,7 +48,7 @@ const EXTRA_BYTES: u64 = 64 << 20;
   tercet backup create nightly.backup.age --policy nightly --every-cloud
 
 The cloud keeps serving meanwhile. One backup of any cloud can restore the whole cluster, with `tercetd renew --cloud NAME --from-backup FILE`. You also
-need the file from `tercetd pack` for that, because a backup holds no root keys.
+need the file from `tercetd pack` for that, because a backup holds no root keys. Without a current one, the backup is stored, and the exit code is 7.
 
 A cloud that lies can spoil its own backup, so keep backups of at least two.
 Without --cloud or --every-cloud, the file's name decides which cloud is asked first.
@@ -93,12 +95,34 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
     (options.policy, options.allow_stale) = (command.policy, command.allow_stale);
     let job = Job { globals, client: &client, author, options, passphrase, fed_id, takes_all: command.every_cloud };
     let interrupted = interruption().map_err(|error| unwritable(&command.file, &error))?;
-    let done =
-        async { if command.every_cloud { job.every_cloud(&command.file).await } else { job.one(&command.file).await } };
+    let done = async {
+        if command.every_cloud { job.every_cloud(&command.file).await } else { job.one(&command.file).await }?;
+        expect_recovery_file(&client).await
+    };
     tokio::select! {
         done = done => done,
         () = interrupted => Err(Failure::new(OTHER, "interrupted; the unfinished backup was removed")),
     }
+}
+
+/// Fails unless the cluster folder has been packed with its current keys, because a backup alone restores nothing.
+async fn expect_recovery_file(client: &Client) -> Result<(), Failure> {
+    let read = |cloud: OneCloud| async move { Ok(cloud.backups().await?.map(|it| it.has_recovery_file)) };
+    let answers = Vec::from_iter(client.each_cloud_within(LAST_ANSWER, read).await.into_iter().flatten());
+    let has_file = |answer: &&Unverified<bool>| {
+        *answer.as_ref().believe("it counts towards a quorum, unless no other cloud answers")
+    };
+    let confirming = Vec::from_iter(answers.iter().filter(has_file).map(Unverified::cloud));
+
+    // While the others are down, the cloud that was backed up is the only one to ask.
+    if client.is_quorum(confirming.iter().copied()) || (confirming.len() == 1 && answers.len() == 1) {
+        return Ok(());
+    }
+    Err(Failure::new(
+        WAITING,
+        "the backup is stored, but restores nothing without a recovery file that has the current keys, and the clouds know of none. \
+         In the cluster folder, run `tercetd pack cluster.recovery --passphrase-file FILE`",
+    ))
 }
 
 fn unwritable(file: &Path, error: &io::Error) -> Failure {

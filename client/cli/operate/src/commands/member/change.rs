@@ -50,7 +50,7 @@ pub struct Add {
   tercet member remove aws-3 --plan
   tercet member remove aws-2 aws-3
 
-The nodes that stay must all be up. A removed node stops by itself, and its name cannot be used again.")]
+The nodes that stay must all be up. A removed node stops by itself and deletes its data. Its name cannot be used again.")]
 pub struct Remove {
     /// The nodes, all of one cloud
     #[arg(value_name = "NODE", required = true)]
@@ -249,7 +249,7 @@ fn describe(cloud: &CloudId, change: &MemberChange, plan: &MemberPlan) -> String
     lines.extend(
         change.add.iter().map(|it| format!("  + {} (peer {}, client {})", it.node, it.peer_addr, it.client_addr)),
     );
-    lines.extend(change.remove.iter().map(|node| format!("  - {node}")));
+    lines.extend(change.remove.iter().map(|node| format!("  - {node}, which deletes its data")));
     for (label, voters) in [("now:  ", &plan.voters_now), ("after:", &plan.voters_after)] {
         lines.push(format!("  voters {label} {} (quorum {})", listed(voters, ", "), voters.len() / 2 + 1));
     }

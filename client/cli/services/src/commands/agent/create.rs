@@ -8,11 +8,10 @@ use tercet::objects::{Author, parse_spec};
 use tercet_cli_apply::declared::kinds::AGENT;
 use tercet_cli_apply::declared::one::put;
 use tercet_cli_apply::declared::{AccountArgs, Cluster};
-use tercet_cli_kit::everywhere;
 use tercet_cli_kit::exit::{Failure, REFUSED};
 use tercet_cli_kit::output;
 use tercet_cli_kit::session::{Globals, TenantArgs, parse_duration};
-use tercet_core::agents::{Agent, AgentDefinition};
+use tercet_core::agents::AgentDefinition;
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::{HolderId, TenantId};
 use tercet_core::quote::Command;
@@ -29,7 +28,7 @@ use tercet_core::register::change::secret_content;
 The secret is written to agents/ID.json next to the context, or to agents/TENANT/ID.json if another tenant's agent has that \
 file. The signing key is written beside it, to ID.key; the agent needs both. Running the command again keeps the key and updates \
 the options. To replace both files, delete ID.json first; options that you do not name then keep their values. It declares the agent, as \
-`tercet apply` does. Without an account key it registers the agent on each cloud separately; run it again if a cloud was unreachable.")]
+`tercet apply` does.")]
 pub struct Create {
     /// The agent, as TENANT/ID or ID
     #[arg(value_name = "AGENT")]
@@ -67,30 +66,17 @@ struct Options {
 
 pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
-    let (context, client) = (&cluster.context, &cluster.client);
+    let context = &cluster.context;
     let tenant = command.tenant.tenant(context)?;
     if command.add_key {
         return add_key(globals, &cluster, &command, &tenant).await;
     }
-    let (options, mut done) = (options(&cluster, &command, &tenant).await?, Ok(()));
+    let options = options(&cluster, &command, &tenant).await?;
     let Options { weight, witness, stale_ms } = options;
-    let is_declared = !command.plan
-        && match cluster.declarer(&command.account).await? {
-            Some(author) => declare(&cluster, &author, &tenant, &command.id, options).await?,
-            None => false,
-        };
-    if !command.plan && !is_declared {
-        AgentKey::recognise(client, context, &tenant, &command.id).await?;
-        let (key, created) = AgentKey::for_new(context, &tenant, &command.id)?;
-        if let Some(path) = created {
-            tercet::tell!("wrote {} (secret, keep it)", path.display());
-        }
-        let agent =
-            Agent { tenant: tenant.clone(), agent: command.id.clone(), secret: key.secret, weight, witness, stale_ms };
-        let told = everywhere::tell(client, async |cloud| client.only(cloud).put_agent(&agent).await).await;
-        told.complain();
-        done = told.sum_up();
+    if !command.plan {
+        declare(&cluster, &cluster.declarer(&command.account).await?, &tenant, &command.id, options).await?;
     }
+
     let path = AgentKey::find(context, &tenant, &command.id);
     if globals.is_json() {
         output::json(&json!({
@@ -107,7 +93,7 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
             ("key", path.display().to_string()),
         ]))?;
     }
-    done
+    Ok(())
 }
 
 /// Returns the agent's options. Those that the command does not set keep their declared values, so that a key rotation
@@ -181,15 +167,15 @@ async fn add_key(globals: &Globals, cluster: &Cluster<'_>, command: &Create, ten
     })
 }
 
-/// Declares the agent, and its tenant if needed. Returns false if they cannot be declared.
+/// Declares the agent, and its tenant if needed.
 async fn declare(
     cluster: &Cluster<'_>,
     author: &Author,
     of: &TenantId,
     agent: &HolderId,
     options: Options,
-) -> Result<bool, Failure> {
-    let Some(tenant) = cluster.tenancy(of).await? else { return Ok(false) };
+) -> Result<(), Failure> {
+    let tenant = cluster.tenancy(of).await?;
     let id = ObjectId::new(AGENT, format!("{of}/{agent}"));
     let fields = json!({ "weight": options.weight, "witness": options.witness, "staleMs": options.stale_ms });
     let path = AgentKey::find(&cluster.context, of, agent);
@@ -210,5 +196,5 @@ async fn declare(
     if cluster.make(author, "", &id, steps).await?.object.spec.is_some_and(|spec| spec.get("key").is_some()) {
         warn_if_key_is_missing(cluster, of, agent);
     }
-    Ok(true)
+    Ok(())
 }
