@@ -56,7 +56,7 @@ fn two_clouds_create_a_tenant_whose_secret_is_in_no_file() {
     assert_eq!(cli.json(&["get", "tenant", "shop"])["spec"].get("secret"), None);
     cli.run(&["event", "submit", "--tenant", "shop", "--id", "pay-1", "--payload", "100"]).ok();
 
-    // Without an account, the file's settings go to each cloud, which keeps its secret.
+    // Without an account key, nothing is written to any cloud.
     cluster.run_cloud("gcp");
     let dir = cluster.data_dir();
     std::fs::rename(dir.join("account.key"), dir.join("mine.key")).unwrap();
@@ -64,12 +64,12 @@ fn two_clouds_create_a_tenant_whose_secret_is_in_no_file() {
         let shown = cli.run(&["get", "tenant", "shop", "--cloud", "gcp"]);
         check(shown.code == 0, || shown.stderr.clone())
     });
-    cli.run(&["tenant", "create", "shop", "--max-pending", "9"]).ok();
+    cli.run(&["tenant", "create", "shop", "--max-pending", "9"]).expect(2);
     cli.run(&["event", "submit", "--tenant", "shop", "--id", "pay-2", "--payload", "5", "--wait", "sealed"]).ok();
 
     // Without the file, no second secret is made, which a cloud that lags would take.
     std::fs::remove_file(dir.join("tenants/shop.json")).unwrap();
-    cli.run(&["tenant", "create", "shop"]).expect(3);
+    cli.run(&["tenant", "create", "shop"]).expect(2);
     assert!(!dir.join("tenants/shop.json").exists());
 }
 

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use tokio::net::UnixListener;
 
 const MARKER: &str = "SAMPLE-DATA.txt";
+const EARLIER: &str = "earlier";
 const MARKER_TEXT: &str = "`tercet demo` made this folder, and deletes everything in it when it runs here again.\n";
 const PREFIX: &str = "tercet-demo-";
 
@@ -38,7 +39,7 @@ impl Folder {
             .map_err(|error| format!("cannot create {}: {error}; name another folder with --data-dir", path.display()))
     }
 
-    /// A folder that is new, empty, or was an earlier demo's. It is kept.
+    /// A folder that is new, empty, or was an earlier demo's. It is kept. An earlier run's files, with its proofs, move to `earlier/N`.
     pub fn named(path: &Path) -> Result<Self, String> {
         let failed = |error: io::Error| format!("cannot use {}: {error}", path.display());
         DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed)?;
@@ -52,10 +53,17 @@ impl Folder {
         if marker.try_lock().is_err() {
             return Err(format!("another demo runs in {}; stop it, or name another folder", path.display()));
         }
-        for entry in fs::read_dir(path).map_err(failed)?.flatten().filter(|entry| entry.file_name() != MARKER) {
-            let is_folder = entry.file_type().is_ok_and(|kind| kind.is_dir());
-            let removed = if is_folder { fs::remove_dir_all(entry.path()) } else { fs::remove_file(entry.path()) };
-            removed.map_err(failed)?;
+
+        let earlier = (1..).map(|run: u32| path.join(EARLIER).join(run.to_string())).find(|it| !it.exists());
+        let earlier = earlier.expect("there are fewer runs than numbers");
+        for entry in fs::read_dir(path)
+            .map_err(failed)?
+            .flatten()
+            .filter(|it| it.file_name() != MARKER && it.file_name() != EARLIER)
+        {
+            fs::create_dir_all(&earlier)
+                .and_then(|()| fs::rename(entry.path(), earlier.join(entry.file_name())))
+                .map_err(failed)?;
         }
         Ok(Self { path: path.canonicalize().map_err(failed)?, is_temporary: false, _lock: marker })
     }
@@ -112,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_named_folder_is_used_by_one_demo_at_a_time_and_emptied_for_the_next() {
+    fn a_named_folder_is_used_by_one_demo_at_a_time_and_keeps_the_files_of_each() {
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("demo");
         let first = Folder::named(&path).unwrap();
@@ -121,7 +129,7 @@ mod tests {
         drop(first);
         assert!(path.join("old").exists());
         let _second = Folder::named(&path).unwrap();
-        assert!(!path.join("old").exists());
+        assert!(!path.join("old").exists() && path.join("earlier/1/old").exists());
     }
 
     #[test]

@@ -8,10 +8,11 @@ use super::reports::{OUTDATED, Reports};
 use super::restore::read_passphrase;
 use super::used_epochs;
 use anyhow::{Context, Result, ensure};
+use std::collections::HashSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use tercet_backup::recovery::{Folder, MARKER, Watch};
-use tercet_backup::{Passphrase, SALT_BYTES};
+use tercet_backup::{Passphrase, SALT_BYTES, revocations};
 use tercet_core::epochs::Opening;
 use tercet_core::quote::word;
 use tercetd_host::config::{ClusterFile, JOIN_FILE, read_json};
@@ -50,7 +51,7 @@ impl Pack {
         add_marker(&mut folder, file.root())?;
 
         let shortfall = folder.check(None).err();
-        let kept = if self.file.exists() { self.guard_earlier(&folder, &passphrase)? } else { String::new() };
+        let kept = if self.file.exists() { self.guard_earlier(&mut folder, &passphrase)? } else { String::new() };
 
         // The marker is written first, so that the folder knows the keys of the file also after an interruption.
         let known = Vec::from_iter(folder.known_keys()).join("\n").into_bytes();
@@ -68,15 +69,16 @@ impl Pack {
         let unknown = match has_revocations && running.record_recovery_file().await {
             true => "",
             false => {
-                "\nFewer than two clouds answer, so the file may lack revocations that were made elsewhere, and `tercet backup create` \
-                 does not know of it. Pack again when they run."
+                "\nFewer than two clouds answer, or admin.token is no administrator's, so the file may lack revocations that were made elsewhere, and `tercet backup create` \
+                 does not know of it. Correct that, and pack again."
             }
         };
         Ok(format!("Packed {count} files into {name}. {verdict} Keep it away from the nodes.{kept}{unknown}"))
     }
 
     /// Refuses to replace a file that may hold the only copy of a key. Returns a message if it has kept a copy instead.
-    fn guard_earlier(&self, folder: &Folder, passphrase: &Passphrase) -> Result<String> {
+    /// The file's revocations are carried over, because another copy of the folder may have made them.
+    fn guard_earlier(&self, folder: &mut Folder, passphrase: &Passphrase) -> Result<String> {
         let refusal = format!("{} exists, and is not replaced; choose another name", word(&self.file));
         let earlier = Folder::open(&self.file, passphrase).context(refusal.clone())?;
         ensure!(earlier.0.get(GENESIS_FILE) == folder.0.get(GENESIS_FILE), "{refusal}: it is of another cluster");
@@ -84,6 +86,13 @@ impl Pack {
             folder.check(None).is_ok() || earlier.check(None).is_err(),
             "{refusal}: it has files that this folder lacks"
         );
+
+        if let Some(logged) = earlier.0.get(revocations::FILE) {
+            let own = folder.0.entry(revocations::FILE.into()).or_default();
+            let lines = [logged, &*own].into_iter().flat_map(|log| log.split_inclusive(|byte| *byte == b'\n'));
+            let mut met = HashSet::new();
+            *own = Vec::from_iter(lines.filter(|line| met.insert(*line))).concat();
+        }
 
         let unknown = earlier.keys_unknown_to(folder);
         if unknown.is_empty() {

@@ -111,9 +111,10 @@ impl Machines {
     /// Creates the administrator and the tenant `default`.
     fn administer(&self) -> Cli {
         let cli = Cli::new(&self.dir);
-        eventually("the tenant is known everywhere", LIMIT, || {
-            let done = cli.run(&["tenant", "create", "default"]);
-            if done.code == 0 { Ok(()) } else { Err(done.stderr) }
+        eventually("the clouds have met", LIMIT, || {
+            let status = cli.run(&["status"]);
+            let has_met = status.text().matches("READY").count() == CLOUDS.len() && status.code == 0;
+            if has_met { Ok(()) } else { Err(status.text() + &status.stderr) }
         });
         self.recover(&cli);
         cli.run(&["tenant", "create", "default"]).ok();

@@ -84,19 +84,28 @@ fn renew(backup: &str, recovery: &str) -> String {
 fn a_restore_repeats_later_revocations_and_erasures_before_it_serves() {
     let mut site = Site::start();
     site.ok(&[
-        "for name in leaver moved; do mkdir $name; tercet account create $name --right default=operator --context-out $name/app.toml; done
+        "for name in leaver moved lost; do mkdir $name; tercet account create $name --right default=operator --context-out $name/app.toml; done
          for id in here there kept; do tercet event submit --id $id --payload '\"private\"' --wait sealed; done
          echo hunter2 | tercet secret set default/db --file -
          mkdir laptop; cp -r .tercet/context.toml .tercet/trust.json .tercet/ca .tercet/admin.token .tercet/account.key laptop",
         &pack("file"),
         &backup("backup"),
-        "tercet delete account leaver; tercet event erase here --timeout 60s; tercet secret delete default/db --yes",
+        "tercet delete account leaver; tercet event erase here --timeout 60s; tercet secret delete default/db",
         // The folder learns of these only when it is packed. The backup lacks the tenant of the new right.
         "export TERCET_CONTEXT=laptop/context.toml; tercet event erase there --timeout 60s; tercet tenant create later
          echo 'account = [{ name = \"moved\", rights = { later = \"viewer\" } }]' | tercet apply -f -",
         &pack("file"),
     ]
     .join("\n"));
+
+    // A folder that knows nothing of a revocation does not drop it from the file, even while the clouds are down.
+    site.ok(&format!(
+        "cp .tercet/revocations.jsonl earlier.jsonl; tercet token revoke access-file --account lost
+         grep -q '\"lost\"' .tercet/revocations.jsonl; {}; cp earlier.jsonl .tercet/revocations.jsonl",
+        pack("file")
+    ));
+    CLOUDS.into_iter().for_each(|cloud| site.cluster.kill_cloud(cloud));
+    site.ok(&pack("file"));
 
     site.lose_everything();
     let plan = site.restore("backup", "file").unwrap();
@@ -107,8 +116,9 @@ fn a_restore_repeats_later_revocations_and_erasures_before_it_serves() {
         site.refuses(&format!("tercet --cloud {cloud} event get here"), "erased");
         site.refuses(&format!("tercet --cloud {cloud} event get there"), "erased");
     }
-    site.refuses("tercet --context leaver/app.toml event submit --payload 1", "unauthorized");
-    site.refuses("tercet --context moved/app.toml event submit --payload 1", "forbidden");
+    site.refuses("tercet --context leaver/app.toml event submit --id again --payload 1", "refuses the token");
+    site.refuses("tercet --context lost/app.toml event submit --id again --payload 1", "refuses the token");
+    site.refuses("tercet --context moved/app.toml event submit --id again --payload 1 -o json", "forbidden");
     site.ok("! tercet secret list | grep db");
 }
 
@@ -218,7 +228,7 @@ fn fencing_tokens_rise_with_each_restore_from_one_file() {
         site.lose_everything();
         let output = site.restore("backup", recovery).unwrap();
         assert_eq!(output.contains("fencing tokens can repeat"), is_first, "{output}");
-        assert!(output.contains("the time of the backup. Accounts that were deleted since"), "{output}");
+        assert!(output.contains("the time of the backup. Later revocations and erasures are repeated"), "{output}");
 
         site.ok("tercet role run pg --timeout 60s -- sh -c 'echo $TERCET_FENCING_TOKEN > token'");
         tokens.push(site.ok("cat token").lines().last().unwrap().parse::<u64>().unwrap());

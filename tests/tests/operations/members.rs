@@ -317,6 +317,12 @@ fn a_cloud_grows_and_shrinks_while_another_is_away_and_then_restarts_and_is_rene
     cluster.kill("aws-1");
     cli.run(&["member", "remove", "aws-1", "aws-3"]).ok();
     assert!(joined.running.get_mut("aws-3").unwrap().wait(LIMIT).success());
+    let has_data = |node: &str| ["raft", "state"].map(|folder| nodes.join(node).join(folder).exists());
+    assert_eq!(
+        [has_data("aws-3"), has_data("aws-2")],
+        [[false; 2], [true; 2]],
+        "no erasure would reach a removed node"
+    );
     joined.run("aws-1", &config);
     assert!(joined.running.get_mut("aws-1").unwrap().wait(LIMIT).success());
     assert!(!nodes.join("aws-1/signing.key").exists());

@@ -68,6 +68,7 @@ fn the_doctor_finds_faults_during_an_outage_and_its_commands_fix_them() {
     let report = until(&cli, "backups", "warning");
     tercet::tenants::write_secret(&cluster.scratch().join("backup.passphrase"), b"correct horse battery staple")
         .unwrap();
+    cluster.pack();
     let mut backup = fix(&cluster, &report, "backups");
     assert!(backup.wait(LIMIT).success(), "{}", backup.output());
     until(&cli, "backups", "ok");

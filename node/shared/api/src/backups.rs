@@ -61,6 +61,7 @@ pub struct Backups {
     /// Its age, by the answering node's clock.
     pub age_ms: Option<u64>,
     /// Whether `tercetd pack` has run since the root keys or the TLS authorities last changed. A restore needs its file.
+    #[serde(default)]
     pub has_recovery_file: bool,
 }
 

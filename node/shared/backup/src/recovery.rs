@@ -172,6 +172,9 @@ impl Folder {
 /// A cluster folder as it was before a command, if it has been packed or has written a Kubernetes Secret.
 pub struct Watch(PathBuf, Folder);
 
+pub const OUTDATED: &str =
+    "note: the cluster folder has changed, so its recovery file is out of date; run `tercetd pack` again";
+
 impl Watch {
     pub fn begin(root: &Path) -> Option<Self> {
         let has_copies = root.join(MARKER).exists() || root.join(SECRET_MARKERS).exists();
@@ -183,10 +186,7 @@ impl Watch {
         let Self(root, before) = self;
         let (after, mut notes) = (Folder::collect(&root).ok()?, Vec::new());
         if after != before && root.join(MARKER).exists() {
-            notes.push(
-                "note: the cluster folder has changed, so its recovery file is out of date; run `tercetd pack` again"
-                    .into(),
-            );
+            notes.push(OUTDATED.into());
         }
         let [old, new] = [&before, &after].map(|it| parse::<TrustBundle>(it.0.get(TRUST)?, TRUST).ok());
         let are_all_outdated = IN_EVERY_SECRET.iter().any(|name| before.0.get(*name) != after.0.get(*name));

@@ -6,7 +6,7 @@ use serde_json::json;
 use tercet::objects::{Author, parse_spec, read_spec};
 use tercet::plan::Edit;
 use tercet::{Agreed, Error, OneCloud, Reply};
-use tercet_api::objects::{ChangeAnswer, Object, Objects};
+use tercet_api::objects::{ChangeAnswer, Object, Objects, Standing};
 use tercet_cli_kit::exit::Failure;
 use tercet_core::accounts::{ACCOUNT, ADMINISTRATORS, CLUSTER};
 use tercet_core::accounts::{Account, AccountId, Named};
@@ -92,9 +92,13 @@ impl Cluster<'_> {
             change(&mut account)?;
             let edit =
                 Edit::new(ObjectId::new(ACCOUNT, name.as_str()), Some(before), json!(account).as_object().cloned());
-            match self.client.apply_edits(author, &[edit], why).await {
+            match self.client.apply_edits(author, std::slice::from_ref(&edit), why).await {
                 Err(error) if error.code() == Some("change_conflict") && attempt < ATTEMPTS => {}
-                answer => return Ok(answer?),
+                answer => {
+                    let answer = answer?;
+                    self.log_revocations((answer.standing == Standing::InForce).then_some(&edit).into_iter());
+                    return Ok(answer);
+                }
             }
         }
         unreachable!("the last attempt returns")

@@ -300,7 +300,7 @@ impl Sender<'_> {
             (self.refused(steps, error), is_nothing)
         })?;
         if answer.standing == Standing::InForce {
-            self.cluster.log_revocations(steps);
+            self.cluster.log_revocations(steps.iter().map(|step| &**step));
         }
 
         let needs_seal = steps.iter().any(|step| step.names_administrators() || seed::is_created_by(step));
