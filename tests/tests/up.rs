@@ -279,6 +279,21 @@ fn one_cloud_alone_accepts_and_never_calls_anything_final() {
 }
 
 #[test]
+fn clouds_that_start_one_by_one_end_with_an_administrator() {
+    let mut cluster = Cluster::prepared(slots::small(), &["--nodes-per-cloud", "1", "--cloud", "gcp"]);
+    cluster.start_until("The cluster runs");
+
+    let _others = ["aws", "azure"].map(|cloud| {
+        let mut up = std::process::Command::new(tercet_tests::programs::tercetd());
+        up.args(["up", "--cloud", cloud, "--data-dir"]).arg(cluster.data_dir());
+        let up = tercet_tests::process::Process::start(up);
+        eventually("it runs", LIMIT, || check(up.output().contains("The cluster runs"), || up.output()));
+        up
+    });
+    cluster.cli().run(&["tenant", "create", "shop"]).ok();
+}
+
+#[test]
 fn nine_nodes_are_three_clouds_with_a_leader_each() {
     let cluster = Cluster::large();
     eprintln!("nine nodes, from start to the first SEALED event: {:.1} s", cluster.took.as_secs_f64());

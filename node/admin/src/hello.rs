@@ -87,7 +87,7 @@ fn names<'a>(clouds: impl IntoIterator<Item = &'a CloudId>) -> String {
 
 async fn wait_until_ready(cluster: &Cluster, api: &Api) -> Result<()> {
     let begun = Instant::now();
-    let mut told = false;
+    let (mut told, mut has_put) = (false, false);
     loop {
         let have_met = begun.elapsed() > MEETING || api.have_met(cluster).await;
         // Check all clouds once more, because a cloud that lost its state seems ready until another cloud shows it a
@@ -101,6 +101,10 @@ async fn wait_until_ready(cluster: &Cluster, api: &Api) -> Result<()> {
         if still.is_empty() && have_met {
             return Ok(());
         }
+        if begun.elapsed() > MEETING && !has_put {
+            has_put = put_undeclared_tenant(cluster, api, &still).await?;
+        }
+
         let clouds = || names(still.iter().map(|entry| &entry.cloud));
         if begun.elapsed() > READY_TIMEOUT {
             bail!(
@@ -125,6 +129,33 @@ async fn wait_until_ready(cluster: &Cluster, api: &Api) -> Result<()> {
         }
         tokio::time::sleep(LOOK_PAUSE).await;
     }
+}
+
+/// The first two clouds of a new cluster have events of a tenant that is not declared yet. The third is ready only once it has read
+/// those, and so needs the tenant first. Returns false if it has no leader yet.
+async fn put_undeclared_tenant(cluster: &Cluster, api: &Api, late: &[&CloudEntry]) -> Result<bool> {
+    let reachable = reachable(cluster, api).await;
+    let is_ready =
+        |entry: &&CloudEntry| reachable.contains(&entry.cloud) && late.iter().all(|it| it.cloud != entry.cloud);
+    let Some(ready) = cluster.directory.clouds.iter().find(is_ready) else { return Ok(false) };
+    for entry in late {
+        if api.leader(entry, |_| true).await.is_none() {
+            return Ok(false);
+        }
+    }
+
+    // A declared tenant comes from the register.
+    let declared =
+        api.until_ok(ready, "/v1/objects?kind=tenant&deleted=true".into(), |url| api.client.get(url)).await?;
+    if declared["objects"].as_array().is_some_and(Vec::is_empty) && !cluster.dir.join("account.key").exists() {
+        put_tenant(cluster, api, &reachable).await?;
+    }
+    Ok(true)
+}
+
+/// Reads a node's answer to `/health`. A cloud that runs alone has nothing to catch up with.
+fn has_caught_up(health: &Value) -> bool {
+    health["status"] == "healthy" || health["why"] == CUT_OFF
 }
 
 /// Why a node refuses to sign, according to its answer to `/readyz`.
@@ -343,14 +374,14 @@ impl Api {
 
     /// The answer of the cloud's leader to `/readyz`.
     async fn readiness(&self, entry: &CloudEntry) -> Option<Value> {
-        let leader = self.leader(entry).await?;
+        let leader = self.leader(entry, has_caught_up).await?;
         self.health(entry, format!("https://{}/readyz", leader.client_addr)).await
     }
 
     /// Whether all clouds that run here have a stream from each other.
     async fn have_met(&self, cluster: &Cluster) -> bool {
         for entry in cluster.able() {
-            let Some(node) = self.leader(entry).await else { return false };
+            let Some(node) = self.leader(entry, has_caught_up).await else { return false };
             let url = format!("https://{}/v1/status", node.client_addr);
             let request = self.client.get(url).bearer_auth(self.access.bearer(&self.token, &entry.cloud));
             let Ok(answer) = Self::send(entry, request).await else { return false };
@@ -368,11 +399,10 @@ impl Api {
 
     /// Returns the node that leads the cloud. A follower that has just started may still name the leader of its last
     /// run, so only a node's claim about itself counts.
-    async fn leader<'a>(&self, entry: &'a CloudEntry) -> Option<&'a NodeEntry> {
+    async fn leader<'a>(&self, entry: &'a CloudEntry, is_fit: fn(&Value) -> bool) -> Option<&'a NodeEntry> {
         let asked = entry.nodes.iter().map(|node| self.health(entry, format!("https://{}/health", node.client_addr)));
         let answers = futures::future::join_all(asked).await;
-        let leads =
-            |health: &Value| health["role"] == "leader" && (health["status"] == "healthy" || health["why"] == CUT_OFF);
+        let leads = |health: &Value| health["role"] == "leader" && is_fit(health);
         let mut nodes = entry.nodes.iter().zip(&answers);
         nodes.find(|(_, health)| health.as_ref().is_some_and(leads)).map(|(node, _)| node)
     }
@@ -394,7 +424,7 @@ impl Api {
     ) -> Result<Value> {
         let begun = Instant::now();
         loop {
-            let error = match self.leader(entry).await {
+            let error = match self.leader(entry, |_| true).await {
                 None => anyhow::anyhow!("cloud {} has no leader", entry.cloud),
                 Some(node) => {
                     match self.try_once(entry, node, request(format!("https://{}{path}", node.client_addr))).await {
