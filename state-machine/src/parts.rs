@@ -294,6 +294,7 @@ kinds! {
     {
         Tenants: tenants::TenantSpec;
         Leases: leases::RoleSpec;
+        Leases: leases::ControlSpec;
         Agents: agents::AgentDefinition;
     }
     // The kinds of objects that are read directly from the register, and not copied into a domain's tables.
@@ -364,6 +365,7 @@ const LIMITS: &[Limit] = &[
     // The register's own two reserved tenants count towards `MAX_TENANTS`, so users may declare two fewer.
     Limit { kind: tenants::TenantSpec::KIND, most: tenants::MAX_TENANTS - 2, is_per_tenant: false },
     Limit { kind: leases::RoleSpec::KIND, most: leases::MAX_LEASES, is_per_tenant: true },
+    Limit { kind: leases::ControlSpec::KIND, most: leases::MAX_LEASES, is_per_tenant: true },
     Limit { kind: sets::SET, most: sets::MAX_SETS, is_per_tenant: true },
     Limit { kind: agents::AGENT, most: agents::MAX_AGENTS, is_per_tenant: true },
     Limit { kind: erasure::ERASURE, most: erasure::MAX_ERASURES, is_per_tenant: true },

@@ -324,6 +324,16 @@ fn who_cannot_run_the_container_gives_the_role_up(agents: &Agents, leader: usize
     // The image first, or the agent may make the container again in between.
     engine.docker(&["rmi", "tercet-test:2"]).unwrap();
     engine.docker(&["rm", "-f", "web"]).unwrap();
+
+    // Nobody leads with the earlier image.
+    eventually("the others lack the deployed image", LIMIT, || {
+        let listed = agents.cluster.cli().json(&["agent", "list"]);
+        let is_ready = |agent: &serde_json::Value| agent["standing"][0]["ready"] == true;
+        check(!listed["agents"].as_array().unwrap().iter().any(is_ready), || listed.to_string())
+    });
+    for other in (0..3).filter(|at| *at != leader) {
+        agents.engines[other].docker(&["tag", engine::IMAGE, "tercet-test:2"]).unwrap();
+    }
     let next = agents.settled_after(token);
     assert_ne!(next.0, leader);
     engine.docker(&["tag", "tercet-test:kept", "tercet-test:2"]).unwrap();

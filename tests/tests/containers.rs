@@ -47,7 +47,8 @@ impl Device {
         assert!(
             tar.args(["-C", &device.path("root"), "-cf", &device.path("root.tar"), "."]).status().unwrap().success()
         );
-        device.import("web:1", "VOLUME /anonymous");
+        device.import("web:1", "ENV V=1");
+        device.import("db:1", "VOLUME /anonymous");
         device.apply(&format!(
             "tenant = [{{ name = 'shop' }}]\nagent = [{{ name = 'shop/one', witness = true }}]\n\
              device = [{{ name = 'one', cloud = 'aws', agent = 'shop/one', address = '{ADDRESS}' }}]"
@@ -140,7 +141,7 @@ on_both_engines!(
     a_followed_log_loses_no_line_and_hides_a_secret_that_is_written_in_pieces,
     an_ordinary_image_gets_its_user_files_and_identity_and_a_command_probes_it,
     data_survives_an_update_wherever_the_image_keeps_it_and_a_vanished_volume_holds_the_replica_back,
-    a_plan_warns_of_an_update_that_deletes_a_volume_of_the_image,
+    a_version_whose_volume_would_be_deleted_fails_until_the_path_is_declared,
 );
 
 fn get(address: &str, port: u16) -> std::io::Result<String> {
@@ -164,7 +165,7 @@ fn a_web_service_is_published_restarted_updated_and_kept_running_without_the_clo
              volumes = ['data:/data']\nenv = ['VERSION={version}']"
         )
     };
-    device.declare("web", "web:1", SERVE, &fields("v1"));
+    device.declare("web", "db:1", SERVE, &fields("v1"));
     let unused = TcpListener::bind((ADDRESS, 0)).unwrap().local_addr().unwrap().port();
     let mute = format!("network = 'shop'\nports = ['{unused}:8080']\nstart_grace = '1s'\nstop_grace = '1s'");
     device.declare("mute", "web:1", "sleep 999", &mute);
@@ -208,7 +209,7 @@ fn a_web_service_is_published_restarted_updated_and_kept_running_without_the_clo
     device.until("web", "the old container counts as what it is", |it| it["phase"] == "healthy");
     assert_eq!(device.inspect(CONTAINER)["State"]["StartedAt"], started);
 
-    device.declare("web", "web:1", SERVE, &fields("v2"));
+    device.declare("web", "db:1", SERVE, &fields("v2"));
     device.until_served(port, "v2");
     assert_eq!(
         device.docker(&["exec", CONTAINER, "cat", "/data/log"]),
@@ -452,7 +453,7 @@ fn data_survives_an_update_wherever_the_image_keeps_it_and_a_vanished_volume_hol
         let fields =
             "network = 'none'\nstop_grace = '1s'\nvolumes = ['data:/data']\nrole = 'primary'\nrelease_volumes = true";
         let release = "release = ['/bin/sh', '-c', 'echo migrated >> /data/log']";
-        device.declare("web", "web:1", script, &format!("{fields}\n{release}\nenv = ['VERSION={version}']"));
+        device.declare("web", "db:1", script, &format!("{fields}\n{release}\nenv = ['VERSION={version}']"));
         device.cluster.cli().run(&["--timeout", "120s", "service", "rollout", "shop/web"]).ok();
     };
     let logs =
@@ -500,34 +501,24 @@ fn data_survives_an_update_wherever_the_image_keeps_it_and_a_vanished_volume_hol
     assert_eq!(logs(&device), "v2 migrated v2 v1 v2 v2 v2 v2", "a volume declared later has the data");
 }
 
-fn a_plan_warns_of_an_update_that_deletes_a_volume_of_the_image(device: Device) {
+fn a_version_whose_volume_would_be_deleted_fails_until_the_path_is_declared(device: Device) {
     let cli = device.cluster.cli();
-    let plan = |fields: &str| {
-        std::fs::write(device.path("plan.toml"), format!("service = [{{ name = 'shop/web', {fields} }}]")).unwrap();
-        cli.run(&["apply", "-f", &device.path("plan.toml"), "--plan"]).ok().stderr
-    };
-    let warning = "deletes the data of shop/web in its image's VOLUME \"/anonymous\"";
-    let key = device.path("key");
-    std::fs::write(&key, "hunter2").unwrap();
-    let set = ["secret", "set", "shop/key", "--file", key.as_str()];
-    cli.run(&set).ok();
-    cli.run(&set).ok();
-    device.declare("web", "web:1", "sleep 999", "network = 'none'\nstop_grace = '1s'\nsecrets = { KEY = 'key' }");
-    eventually("the plan warns", LIMIT, || check(plan("restart = 1").contains(warning), || device.output()));
-    assert!(!plan("min_healthy = '2s'").contains(warning), "this change replaces no container");
+    let rollout = || cli.run(&["--timeout", "120s", "service", "rollout", "shop/web"]);
+    device.declare("web", "web:1", "sleep 999", "stop_grace = '1s'");
+    rollout().ok();
+    let first = device.inspect(CONTAINER);
+    let networks = Vec::from_iter(first["NetworkSettings"]["Networks"].as_object().unwrap().keys());
+    assert_eq!(networks, ["tercet.shop"], "other tenants' containers cannot reach it");
 
-    cli.run(&["service", "restart", "shop/web"]).ok();
-    let service = ["rollback", "service", "shop/web", "--to", "1"];
-    for command in [&set[..], &["rollback", "secret", "shop/key"], &service, &["device", "drain", "one"]] {
-        eventually(&command.join(" "), LIMIT, || {
-            let told = cli.run(&[command, &["--plan"]].concat()).ok().stderr;
-            check(told.contains(warning), || told)
-        });
-    }
+    device.apply("service = [{ name = 'shop/web', image = 'db:1' }]");
+    let failed = rollout().expect(3);
+    assert!((failed.text() + &failed.stderr).contains("data:/anonymous"), "{failed:?}");
+    assert_eq!(device.inspect(CONTAINER)["Id"], first["Id"], "nothing was replaced");
 
-    device.apply("service = [{ name = 'shop/web', volumes = ['data:/data'] }]");
-    cli.run(&["--timeout", "120s", "service", "rollout", "shop/web"]).ok();
-    assert!(!plan("restart = 1").contains(warning), "a service with a volume keeps those of its image too");
+    device.apply("service = [{ name = 'shop/web', image = 'db:1', volumes = ['data:/anonymous'] }]");
+    rollout().ok();
+    std::fs::write(device.path("more.toml"), "service = [{ name = 'shop/web', replicas = 2 }]").unwrap();
+    assert!(cli.run(&["apply", "-f", &device.path("more.toml")]).expect(3).stderr.contains("empty volumes"));
 }
 
 #[test]

@@ -3,7 +3,10 @@
 use serde_json::json;
 use std::process::Command;
 use tercet_tests::cli::{Cli, Output};
-use tercet_tests::{Cluster, programs};
+use tercet_tests::wait::check;
+use tercet_tests::{Cluster, eventually, programs};
+
+const LIMIT: std::time::Duration = std::time::Duration::from_secs(120);
 
 fn apply(cluster: &Cluster, text: &str, flags: &[&str]) -> Output {
     let file = cluster.scratch().join("file.toml");
@@ -181,4 +184,75 @@ fn a_device_without_a_key_makes_no_secret_readable() {
     apply(&cluster, service, &[]).ok();
     says(set("default/db"), 2, "rack");
     set("default/other").ok();
+}
+
+#[test]
+fn a_job_succeeds_only_if_it_has_run_to_its_end() {
+    let cluster = Cluster::small();
+    let cli = cluster.cli();
+    cli.run(&["role", "create", "jobs", "--lease", "3s"]).ok();
+
+    let run = |options: &str, script: &str| {
+        cli.run(&Vec::from_iter(
+            ["role", "run", "jobs"].into_iter().chain(options.split(' ')).chain(["--", "sh", "-c", script]),
+        ))
+    };
+    let period = "--once-per 36500d --timeout 2m";
+    run(period, "echo backup").ok();
+    says(run(period, "echo backup"), 0, "is done");
+    says(run(period, "echo report"), 3, "another command");
+    run("--once-per 1d --zone Asia/Tokyo", "echo backup").expect(3);
+
+    let mut stopped = cli.start(&[
+        "role",
+        "run",
+        "jobs",
+        "--once",
+        "--",
+        "sh",
+        "-c",
+        "trap 'exit 0' TERM; echo begun; sleep 600 & wait",
+    ]);
+    eventually("it runs", LIMIT, || check(stopped.output().contains("begun"), || stopped.output()));
+    assert_eq!(stopped.stop().code(), Some(143));
+}
+
+#[test]
+fn a_guarded_command_ends_when_another_candidate_leads_and_nobody_forges_a_holder() {
+    let cluster = Cluster::small();
+    let cli = cluster.cli();
+    let objects = "tenant = [{ name = 'holders', unsigned = true }]\nrole = [{ name = 'default/db', lease = '3s', ledger = 'holders' }]";
+    apply(&cluster, objects, &[]).ok();
+    let forged =
+        ["event", "submit", "--tenant", "holders", "--source", "/roles/default/db", "--id", "9", "--payload", "1"];
+    says(cli.run(&forged), 3, "reserved for the holders of roles");
+
+    let begin = |words: &[&str]| {
+        let process = cli.start(&[words, &["--", "sh", "-c", "echo begun; exec sleep 600"]].concat());
+        eventually("it runs", LIMIT, || check(process.output().contains("begun"), || process.output()));
+        process
+    };
+    let mut leader = begin(&["role", "run", "db", "--candidate", "one"]);
+    let mut guarded = begin(&["guard", "db", "--candidate", "one"]);
+    leader.stop();
+
+    let _successor = begin(&["role", "run", "db", "--candidate", "two"]);
+    assert_eq!(guarded.wait(LIMIT).code(), Some(5), "{}", guarded.output());
+}
+
+#[test]
+fn a_cloud_that_was_away_learns_of_a_freeze() {
+    let mut cluster = Cluster::small();
+    let cli = cluster.cli();
+    cli.run(&["role", "create", "db"]).ok();
+
+    says(apply(&cluster, "role-control = [{ name = 'default/typo', frozen = true }]", &[]), 3, "there is no role");
+
+    cluster.kill_cloud("gcp");
+    cli.run(&["role", "freeze", "db"]).ok();
+    cluster.run_cloud("gcp");
+    eventually("all clouds have the freeze", LIMIT, || {
+        let shown = cli.role("db");
+        check((0..3).all(|at| shown["clouds"][at]["frozen"] == true), || shown.to_string())
+    });
 }

@@ -8,7 +8,6 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
-use tercet::tenants::write_secret;
 use tercet_tests::cluster::CLOUDS;
 use tercet_tests::process::{self, Process};
 use tercet_tests::proxy::Proxy;
@@ -44,11 +43,8 @@ fn the_history_names_who_asked_when_and_why() {
     let cluster = Cluster::small();
     let cli = cluster.cli();
     cli.json(&["role", "create", "primary", "--why", "the shop opens"]);
-    cli.json(&["account", "create", "bob", "--right", "default=tenant-admin"]);
-    let (context, bob) = (cluster.data_dir().join("context.toml"), cluster.data_dir().join("bob.toml"));
-    std::fs::write(&bob, std::fs::read_to_string(context).unwrap().replace("admin.token", "bob.token")).unwrap();
-    let token = cli.json(&["token", "create", "laptop", "--account", "bob"]);
-    write_secret(&cluster.data_dir().join("bob.token"), token["token"].as_str().unwrap().as_bytes()).unwrap();
+    let bob = cluster.scratch().join("bob.toml");
+    cli.json(&["account", "create", "bob", "--right", "default=tenant-admin", "--context-out", bob.to_str().unwrap()]);
     // Whoever has an account is called by its name, whatever they say.
     Cli::with_context(bob).json(&["role", "freeze", "primary", "--by", "alice", "--why", "database upgrade"]);
     cli.json(&["role", "thaw", "primary"]);
@@ -124,7 +120,7 @@ fn a_killed_holder_is_replaced_and_its_command_ends_with_it() {
     eventually("the stopped one knows that it lost the role", LIMIT, || {
         check(second.output().contains("is lost"), || second.output())
     });
-    assert!(second.stop().success(), "{}", second.output());
+    assert_eq!(second.stop().code(), Some(143), "{}", second.output());
 
     // So it does if the process that keeps it is killed.
     let line = eventually("the third command has started", LIMIT, || {

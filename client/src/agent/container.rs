@@ -3,7 +3,7 @@
 //! label holds a secret's value.
 
 use super::config::{ContainerConfig, Standby};
-use super::engine::{Belongs, Container, STOP_GRACE, create_body};
+use super::engine::{Belongs, Container, Engine, STOP_GRACE, create_body};
 use super::host::Host;
 use super::probe::Target;
 use super::secrets::Resolved;
@@ -22,6 +22,7 @@ const REVISION: &str = "tercet.revision";
 const ADDRESS: &str = "tercet.address";
 /// The container label with the address that the container's ports are published on; empty for all addresses.
 const PUBLISHED_ON: &str = "tercet.published-on";
+const NETWORK_PREFIX: &str = "tercet.";
 const CPU_PERIOD_MICROS: u64 = 100_000;
 /// The smallest CPU quota that the kernel accepts.
 const MIN_CPU_QUOTA_MICROS: u64 = 1_000;
@@ -106,6 +107,26 @@ impl Template {
             host["CpuQuota"] = json!((u64::from(milli) * CPU_PERIOD_MICROS / 1_000).max(MIN_CPU_QUOTA_MICROS));
         }
         Ok(body)
+    }
+
+    /// Moves a new container from the engine's shared bridge to its tenant's own, which other tenants' containers cannot reach.
+    pub async fn join_network(&self, engine: &Engine, body: &mut Value) -> Result<(), String> {
+        let (mode, own) = (&mut body["HostConfig"]["NetworkMode"], format!("{NETWORK_PREFIX}{}", self.belongs.tenant));
+        let named = mode.as_str().unwrap_or_default();
+        if named != "bridge" && named != own {
+            return if named.starts_with(NETWORK_PREFIX) {
+                Err(format!("the network {named} is another tenant's"))
+            } else {
+                Ok(())
+            };
+        }
+
+        // The network usually exists already. If it cannot be created, the container fails to start.
+        if let Err(error) = engine.create_network(&own).await {
+            tracing::warn!("cannot create the network {own}: {error}");
+        }
+        *mode = own.into();
+        Ok(())
     }
 
     /// Whether the container was created from this service revision by an older version of the agent, which did not

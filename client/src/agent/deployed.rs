@@ -65,6 +65,16 @@ impl Deployed {
         applied.map_or_else(|| self.configured.clone(), |applied| applied.image)
     }
 
+    /// Fails while the engine lacks the latest deployed image. The agent would otherwise lead with an older one.
+    pub fn expect_current(&self) -> Result<(), String> {
+        let known = lock(&self.known);
+        let pending = known
+            .latest
+            .as_ref()
+            .filter(|it| it.replaces == self.configured && it.is_later_than(known.applied.as_ref()));
+        pending.map_or(Ok(()), |it| Err(format!("it lacks the deployed image {}; pull it", it.image)))
+    }
+
     /// Polls all clouds forever, and sends the role's latest deployed image to the clouds that lack it.
     pub async fn follow(self: Arc<Self>) {
         loop {
@@ -124,15 +134,7 @@ impl Deployed {
         if let (Some(pending), Some(engine)) = (pending, &self.shared.engine) {
             let is_for_this_agent = pending.replaces == self.configured;
             match engine.has_image(&pending.image).await {
-                // The container engine lacks the deployed image, so keep the older one: a leader with an old image is
-                // better than no leader.
-                Err(why) if is_for_this_agent => {
-                    self.warn(format!(
-                        "a leader deployed {}, but this agent keeps {}: {why}",
-                        pending.image,
-                        self.image()
-                    ));
-                }
+                Err(why) if is_for_this_agent => self.warn(format!("a leader deployed {}, but {why}", pending.image)),
                 _ => self.apply(pending),
             }
         }

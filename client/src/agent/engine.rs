@@ -281,13 +281,35 @@ impl Engine {
         let mut labels = belongs.labels(config, &mounted);
         labels.insert(FOLDER.into(), mounted.display().to_string());
         let replace = async {
+            let mut body = create_body(config, &labels, &mounted);
             if let Some(found) = &found {
-                self.end(&found.id).await?;
+                // The new container takes over the data in the image's `VOLUME`s.
+                let volumes = found.mounts.iter().flatten().filter_map(|mount| {
+                    let name = mount.name.as_ref().filter(|name| !name.is_empty())?;
+                    Some(json!({ "Type": "volume", "Source": name, "Target": mount.destination }))
+                });
+                body["HostConfig"]["Mounts"] = volumes.collect();
+                self.stop(&found.id, STOP_GRACE).await?;
+                self.remove_keeping(&found.id, true).await?;
             }
-            let id = self.create(&config.name, create_body(config, &labels, &mounted)).await?;
+            let id = self.create(&config.name, body).await?;
             self.start(&id).await.map(|()| id)
         };
         replace.await.map_err(|error| error.to_string())
+    }
+
+    /// Creates a bridge network, unless it exists. Docker isolates such networks from each other, and Podman does with the option.
+    pub(super) async fn create_network(&self, name: &str) -> Result<(), Error> {
+        // Concurrent requests give older engines several networks of one name, none of which a container can then join. Agents may
+        // share an engine, so they take turns by a lock on its socket's folder.
+        let folder = self.socket.folder.clone();
+        let _turn =
+            tokio::task::spawn_blocking(move || std::fs::File::open(folder).and_then(|it| it.lock().map(|()| it)))
+                .await;
+
+        let body =
+            json!({ "Name": name, "CheckDuplicate": true, "Driver": "bridge", "Options": { "isolate": "true" } });
+        done_or(&[409], self.socket.call(Call::new(Method::POST, &["networks", "create"]).json(body)).await)
     }
 
     /// Creates a container without starting it, and returns its id.

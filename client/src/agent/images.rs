@@ -26,6 +26,8 @@ use tokio::sync::Mutex;
 const FETCH: Duration = Duration::from_secs(1_800);
 /// The number of hexadecimal digits that container engines show of an image's id.
 const SHORT_ID: usize = 12;
+/// The most digests of one image that a device reports.
+const MAX_DIGESTS: usize = 8;
 
 pub struct Images {
     /// A folder of image archives. If it is set, images are loaded from there and never pulled.
@@ -33,6 +35,8 @@ pub struct Images {
     /// The folder with one file for each unfinished pull of a private image (one that needs registry credentials). Each
     /// file holds the image's name.
     pulls: PathBuf,
+    /// The folder with a file for each tag that the agent has pulled. Any other image was built or loaded here, and is never pulled again.
+    tags: PathBuf,
     /// The folder that records private images. Each image that was pulled with credentials has a subfolder named by its
     /// id, with a file for each tenant that may run the image.
     private: PathBuf,
@@ -46,7 +50,8 @@ pub struct Images {
 impl Images {
     pub fn new(archives: Option<PathBuf>, state_dir: &Path) -> Self {
         let (pulls, private) = (state_dir.join(".pulls"), state_dir.join(".private-images"));
-        Self { archives, pulls, private, loading: Mutex::default(), retention: Some(Retention::open(state_dir)) }
+        let tags = state_dir.join(".pulled-tags");
+        Self { archives, pulls, tags, private, loading: Mutex::default(), retention: Some(Retention::open(state_dir)) }
     }
 
     /// With a shared engine, no image is ever removed.
@@ -120,6 +125,24 @@ impl Images {
         fetched.map_err(|why| if cached.is_some() { format!("{why} ({advice})") } else { why })
     }
 
+    /// Whether the image is named by a tag that the agent has pulled, and that may therefore name another build by now.
+    pub fn has_pulled(&self, image: &str) -> bool {
+        let is_known = self.tag_file(image).exists() || self.retention.as_ref().is_some_and(|it| it.has_pulled(image));
+        is_known && self.archives.is_none() && !image.contains('@')
+    }
+
+    fn tag_file(&self, image: &str) -> PathBuf {
+        self.tags.join(sha256(with_tag(image).as_bytes()).to_string())
+    }
+
+    /// The starts of the digests under which registries know a pulled tag. There are none if the engine does not tell.
+    pub async fn digests(&self, engine: &Engine, image: &str) -> Vec<String> {
+        let described = if self.has_pulled(image) { engine.describe_image(image).await.ok() } else { None };
+        let named = described.iter().flat_map(|it| it["RepoDigests"].as_array()).flatten();
+        let digests = named.filter_map(|it| Some(format!("{:.12}", it.as_str()?.rsplit_once(':')?.1)));
+        digests.take(MAX_DIGESTS).collect()
+    }
+
     async fn is_allowed(&self, engine: &Engine, tenant: &TenantId, id: &str) -> Result<bool, String> {
         // Read the marker files of unfinished pulls before the records of private images (those pulled with
         // credentials). A pull writes its record before it removes its marker, so this order cannot miss a private
@@ -134,7 +157,13 @@ impl Images {
         Ok(record.join(tenant.as_str()).exists() || !(is_private || record.exists()))
     }
 
-    async fn pull(&self, engine: &Engine, tenant: &TenantId, image: &str, auth: Option<&str>) -> Result<(), String> {
+    pub async fn pull(
+        &self,
+        engine: &Engine,
+        tenant: &TenantId,
+        image: &str,
+        auth: Option<&str>,
+    ) -> Result<(), String> {
         let pending = self.pulls.join(sha256(format!("{tenant} {image}").as_bytes()).to_string());
         let was_pending = pending.exists();
         if auth.is_some() {
@@ -158,7 +187,7 @@ impl Images {
         if is_recorded {
             let _ = fs::remove_file(pending);
         }
-        pulled.map(drop)
+        pulled.and_then(|_| write(&self.tag_file(image), ""))
     }
 
     /// Removes the records of which tenants may run a private image, for images that the container engine no longer
@@ -188,6 +217,12 @@ impl Engine {
             Err(error) if error.is_status(&[404]) => Ok(None),
             Err(error) => Err(error.to_string()),
         }
+    }
+
+    pub(super) async fn describe_image(&self, image: &str) -> Result<serde_json::Value, String> {
+        let id = self.image_id(image).await?.ok_or_else(|| format!("its image {image} is gone"))?;
+        let described = self.socket.call(Call::new(Method::GET, &["images", &id, "json"])).await;
+        described.map_err(|error| format!("cannot inspect its image: {error}"))
     }
 
     /// Pulls an image and returns its id.

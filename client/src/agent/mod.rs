@@ -25,6 +25,7 @@ mod hooks;
 mod host;
 mod images;
 mod key;
+mod last_sync;
 mod logs;
 mod peers;
 mod placed;

@@ -114,8 +114,9 @@ impl Release {
     ) -> Result<Option<Result<(), String>>, String> {
         let (revision, service) = (&wanted.assignment.run, released_service(&self.key).unwrap_or_default());
         self.stop().await?;
+        let past = fetch::Past::default();
         let fetched = tokio::select! {
-            fetched = fetch::attempt(&self.host, &self.template.belongs.tenant, &self.key, revision, None) => fetched,
+            fetched = fetch::attempt(&self.host, &self.template.belongs.tenant, &self.key, revision, &past) => fetched,
             _ = orders.changed() => return Ok(None),
         };
         let mut job = revision.clone();
@@ -132,6 +133,7 @@ impl Release {
             if revision.definition.release_volumes {
                 Volumes::new(self.host.clone(), service.to_owned()).mount(&mut body, &wanted.assignment).await?;
             }
+            self.template.join_network(engine, &mut body).await?;
             peers::add_variables(&mut body, service, &self.host.device, wanted);
             peers::write_file(&self.template.folder(), &self.host.device, wanted)?;
             // Blank the service label, or the agent would take the release command's container for the service's

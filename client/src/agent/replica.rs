@@ -8,13 +8,13 @@ use super::candidacy::Candidacy;
 use super::checks::{Checks, Passed};
 use super::container::Template;
 use super::engine::Container;
-use super::fetch::{Fetch, Outcome};
+use super::fetch::{Fetch, Outcome, Past};
 use super::health::{Health, START_GRACE};
 use super::host::Host;
 use super::probe::Failure;
 use super::replaced::Replaced;
 use super::secrets::Resolved;
-use super::volumes::Volumes;
+use super::volumes::{Volumes, anonymous_paths};
 use super::{EngineError, grant, peers};
 use crate::{base::clock, lock};
 use serde_json::Value;
@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::services::agreement::Assigned as Wanted;
 use tercet_core::services::{
-    Assignment, Phase, Prepared, ReplicaStatus, RestartTurn, Revision, RevisionId, ServiceDefinition,
+    Assignment, DeviceNote, Phase, Prepared, ReplicaStatus, RestartTurn, Revision, RevisionId, ServiceDefinition,
 };
 use tercet_core::time::WallMillis;
 use tokio::sync::{Notify, watch};
@@ -319,22 +319,30 @@ impl Replica {
     /// other fetches.
     fn fetch(&mut self, wanted: Option<&Wanted>) {
         let Some(wanted) = wanted else { return };
-        let Assignment { run, prepare, .. } = &wanted.assignment;
+        let Assignment { run, prepare, is_stable, .. } = &wanted.assignment;
         let needed: Vec<&Revision> = self.needs_container(wanted).then_some(run).into_iter().chain(prepare).collect();
         self.fetches.retain(|id, _| needed.iter().any(|revision| revision.id() == *id));
         for revision in needed {
-            self.fetches.entry(revision.id()).or_insert_with(|| {
-                let tenant = self.template.belongs.tenant.clone();
-                let former = self.replaced.image_of(revision).map(str::to_owned);
-                Fetch::start(
-                    self.host.clone(),
-                    tenant,
-                    self.service.clone(),
-                    revision.clone(),
-                    former,
-                    self.wake.clone(),
-                )
-            });
+            if !self.fetches.contains_key(&revision.id()) {
+                let past = self.past_of(revision, revision == run && *is_stable);
+                let (host, tenant) = (self.host.clone(), self.template.belongs.tenant.clone());
+                let fetch = Fetch::start(host, tenant, self.service.clone(), revision.clone(), past, self.wake.clone());
+                self.fetches.insert(revision.id(), fetch);
+            }
+        }
+    }
+
+    /// A version that has worked is neither pulled again nor refused, because a move or a revert must not fail for that.
+    fn past_of(&self, revision: &Revision, is_stable: bool) -> Past {
+        let running = self.revision.as_ref().filter(|_| self.container.is_some()).map(|it| &it.definition);
+        let wanted = &revision.definition;
+        let has_same_build = running.is_some_and(|it| (&it.image, it.restart) == (&wanted.image, wanted.restart));
+
+        let anonymous = self.container.iter().flat_map(anonymous_paths).map(str::to_owned);
+        Past {
+            former_image: self.replaced.image_of(revision).map(str::to_owned),
+            pulls_again: !is_stable && !has_same_build,
+            anonymous: (!is_stable).then(|| anonymous.collect()),
         }
     }
 
@@ -373,7 +381,7 @@ impl Replica {
                 self.announce_stop("the container is stopping for an update");
             }
             self.resign().await;
-            if let Err(error) = self.end(&id).await {
+            if let Err(error) = self.end(&id, run.definition.keeps_data()).await {
                 return tracing::warn!("cannot stop {}: {error}", self.service);
             }
             self.container = None;
@@ -394,10 +402,12 @@ impl Replica {
         if let Some(id) = image {
             body["Image"] = id.into();
         }
-        if let Some(container) = self.container.as_ref().filter(|container| self.keeps_data(container)) {
+        if let Some(container) = self.container.as_ref().filter(|it| run.definition.keeps_data() || self.keeps_data(it))
+        {
             self.volumes.adopt(container)?;
         }
         self.volumes.mount(&mut body, &wanted.assignment).await?;
+        self.template.join_network(self.host.engine(), &mut body).await?;
         peers::add_variables(&mut body, &self.service, &self.host.device, wanted);
         peers::write_file(&self.template.grant_folder(&run.definition), &self.host.device, wanted)?;
         Ok(body)
@@ -466,11 +476,12 @@ impl Replica {
         for (id, service) in self.host.own_containers().await? {
             if service == self.service {
                 crate::tell!("{service} is no longer placed here; stopping it");
-                self.end(&id).await?;
+                self.end(&id, false).await?;
             }
         }
         self.template.remove_secret_files(None);
         self.volumes.withdraw(BTreeSet::new());
+        self.host.publish(&DeviceNote::Digests(&self.service).key(), None);
         self.host.set_position(&self.service, None);
         // A replica that a drain has stopped must start again without its registry.
         if !self.revision.as_ref().is_some_and(|revision| revision.definition.may_replicate()) {
@@ -479,13 +490,14 @@ impl Replica {
         Ok(())
     }
 
-    async fn end(&self, id: &str) -> Result<(), EngineError> {
+    /// With `has_heir`, the next container mounts the anonymous volumes.
+    async fn end(&self, id: &str, has_heir: bool) -> Result<(), EngineError> {
         let engine = self.host.engine();
         let Some(container) = engine.inspect::<Container>(id).await? else { return Ok(()) };
         engine.stop(id, container.stop_grace()).await?;
         self.host.logs.keep(id).await;
         self.keep_anonymous_volumes(&container);
-        engine.remove_keeping(id, self.keeps_data(&container)).await
+        engine.remove_keeping(id, has_heir || self.keeps_data(&container)).await
     }
 
     async fn resign(&mut self) {
@@ -516,11 +528,20 @@ impl Replica {
             let definition = self.revision.as_ref().map(|revision| &revision.definition);
             let role = definition.filter(|it| it.agents_campaign()).and_then(|it| self.template.role(it));
             let (tenant, folder) = (self.template.belongs.tenant.clone(), self.template.folder());
-            self.candidacy = role.map(|role| Candidacy::start(self.host.clone(), tenant, role, folder));
+            let has_probe = definition.is_some_and(|it| it.sync_probe.is_some());
+            self.candidacy = role.map(|role| Candidacy::start(self.host.clone(), tenant, role, folder, has_probe));
         }
         if let Some(candidacy) = &self.candidacy {
-            candidacy.set_healthy(status.phase == Phase::Healthy);
+            candidacy.set_health(status.phase == Phase::Healthy, status.is_in_sync());
         }
+
+        // The clouds compare the builds that the devices have pulled for the next revision.
+        let digests = status.prepared.as_ref().and_then(|next| self.fetches.get(&next.revision)?.digests.get());
+        let digests = Vec::from_iter(digests.into_iter().flatten().map(String::as_str));
+        self.host.publish(
+            &DeviceNote::Digests(&self.service).key(),
+            (!digests.is_empty()).then(|| DeviceNote::entry(&digests)),
+        );
         self.host.publish(&self.service, Some(status));
     }
 

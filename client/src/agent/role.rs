@@ -258,6 +258,7 @@ impl Role {
             };
             kept.map_err(|why| format!("container {}: {why}", container.name))?;
         }
+        self.deployed.as_ref().map_or(Ok(()), |deployed| deployed.expect_current())?;
         hooks::check(&self.config.ready, &self.tenure.folder).await
     }
 
@@ -286,6 +287,7 @@ impl Role {
         written.map_err(|error| format!("cannot write to {}: {error}", folder.display()))?;
         if let Some(deployed) = &self.deployed {
             deployed.catch_up(&grant, held.duration() / 4).await;
+            deployed.expect_current()?;
         }
         let mut container = None;
         if let (Some(engine), Some(config)) = (&self.shared.engine, &self.container()) {

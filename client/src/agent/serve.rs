@@ -138,7 +138,9 @@ impl Serving {
         }
         match outcome.await {
             Ok(Ok((container, recorded))) => {
-                (StatusCode::OK, json!({ "role": role, "container": container, "recorded": recorded }))
+                // A deployment that too few clouds have stored would be lost with this agent.
+                let status = if recorded { StatusCode::OK } else { StatusCode::GATEWAY_TIMEOUT };
+                (status, json!({ "role": role, "container": container, "recorded": recorded }))
             }
             Ok(Err(why)) if why == "not-leader" => self.not_leader(&role).await,
             Ok(Err(why)) => refuse(StatusCode::BAD_GATEWAY, "engine_failed", &why),

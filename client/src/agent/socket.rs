@@ -95,6 +95,8 @@ impl Call {
 #[derive(Debug)]
 pub struct Socket {
     client: reqwest::Client,
+    /// The folder that holds the socket.
+    pub(super) folder: std::path::PathBuf,
     /// The container engine's API version, such as `1.47`.
     version: Mutex<String>,
 }
@@ -105,7 +107,8 @@ impl Socket {
         // The container engine's Unix socket needs no TLS. An empty list of TLS root certificates keeps reqwest from
         // loading the system's.
         let client = reqwest::Client::builder().unix_socket(socket).tls_certs_only([]).no_proxy();
-        let this = Self { client: client.redirect(Policy::none()).build()?, version: Mutex::default() };
+        let folder = socket.with_file_name(".");
+        let this = Self { client: client.redirect(Policy::none()).build()?, folder, version: Mutex::default() };
         this.learn_version().await?;
         Ok(this)
     }

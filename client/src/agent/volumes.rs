@@ -4,7 +4,7 @@
 //! For a service with data to keep, each `VOLUME` of the image gets a named volume too. An anonymous one would be deleted
 //! with its container.
 
-use super::engine::Container;
+use super::engine::{Container, Engine};
 use super::host::Host;
 use super::socket::Call;
 use crate::base::files::{self, Readers};
@@ -15,7 +15,9 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tercet_core::quote::Command;
-use tercet_core::services::{Assignment, DeviceNote, Volume, VolumeIdentity, VolumeState, volume_key};
+use tercet_core::services::{
+    Assignment, DeviceNote, ServiceDefinition, Volume, VolumeIdentity, VolumeState, volume_key,
+};
 use tercet_core::wire::sha256;
 
 /// The container label with the generations of its volumes, except those of generation 0.
@@ -54,7 +56,7 @@ impl Volumes {
         }
         mounts.extend(body["HostConfig"]["Mounts"].as_array().into_iter().flatten().cloned());
         if definition.keeps_data() {
-            for path in self.paths_of_image(body["Image"].as_str().unwrap_or_default()).await? {
+            for path in paths_of_image(self.host.engine(), body["Image"].as_str().unwrap_or_default()).await? {
                 if mounts.iter().all(|mount| mount["Target"] != path) {
                     let source = self.admitted(&name_at(&path), assignment).await?;
                     mounts.push(json!({ "Type": "volume", "Source": source, "Target": path }));
@@ -101,7 +103,9 @@ impl Volumes {
             // The clouds record nothing for this service yet.
             _ if assignment.volumes.is_empty() => return self.withdraw(BTreeSet::new()),
             (Some(container), _) => mounted(container).map(|(path, _)| path.to_owned()).collect(),
-            (None, image) => self.paths_of_image(image.as_deref().unwrap_or_default()).await.unwrap_or_default(),
+            (None, image) => {
+                paths_of_image(self.host.engine(), image.as_deref().unwrap_or_default()).await.unwrap_or_default()
+            }
         };
         let of_image = paths.iter().filter(|path| definition.volumes.iter().all(|it| it.path != **path));
         let declared = definition.volumes.iter().map(|it| it.name.clone());
@@ -126,10 +130,7 @@ impl Volumes {
         let key = DeviceNote::AnonymousVolumes(&self.service).key();
         self.withdraw([key.clone()].into());
         let Some(container) = running else { return };
-        let anonymous = mounted(container).filter(|(_, source)| !source.starts_with(PREFIX));
-        let mut paths = Vec::from_iter(anonymous.map(|(path, _)| path));
-        // The engine lists mounts in a different order each time.
-        paths.sort_unstable();
+        let paths = anonymous_paths(container);
         self.host.publish(&key, (!paths.is_empty()).then(|| DeviceNote::entry(&paths)));
     }
 
@@ -174,15 +175,36 @@ impl Volumes {
             found => Ok(found.is_ok()),
         }
     }
+}
 
-    async fn paths_of_image(&self, image: &str) -> Result<Vec<String>, String> {
-        let engine = self.host.engine();
-        let id = engine.image_id(image).await?.ok_or_else(|| format!("its image {image} is gone"))?;
-        let image = engine.socket.call(Call::new(Method::GET, &["images", &id, "json"])).await;
-        let image = image.map_err(|error| format!("cannot read its image's volumes: {error}"))?;
-        let paths = image["Config"]["Volumes"].as_object().into_iter().flat_map(serde_json::Map::keys);
-        Ok(paths.map(|path| format!("/{}", path.trim_matches('/'))).collect())
+async fn paths_of_image(engine: &Engine, image: &str) -> Result<Vec<String>, String> {
+    let image = engine.describe_image(image).await?;
+    let paths = image["Config"]["Volumes"].as_object().into_iter().flat_map(serde_json::Map::keys);
+    Ok(paths.map(|path| format!("/{}", path.trim_matches('/'))).collect())
+}
+
+/// Refuses a version whose `VOLUME`s, or the running container's `anonymous` volumes, would be deleted with their container.
+pub async fn expect_declared(
+    engine: &Engine,
+    definition: &ServiceDefinition,
+    anonymous: &[String],
+) -> Result<(), String> {
+    let Some(image) = definition.image.as_ref().filter(|_| !definition.keeps_data()) else { return Ok(()) };
+
+    let paths = paths_of_image(engine, image).await?;
+    match paths.iter().chain(anonymous).find(|path| definition.volumes.iter().all(|it| it.path != **path)) {
+        None => Ok(()),
+        Some(path) => Err(format!(
+            "its image keeps data in {path}, which every update would delete; add `volumes = [\"data:{path}\"]` to keep it, and also \
+             `disposable_volumes = [\"data\"]` if it may be lost"
+        )),
     }
+}
+
+/// The paths of a container's anonymous volumes, sorted, because the engine lists mounts in a different order each time.
+pub fn anonymous_paths(container: &Container) -> Vec<&str> {
+    let anonymous = mounted(container).filter(|(_, source)| !source.starts_with(PREFIX));
+    BTreeSet::from_iter(anonymous.map(|(path, _)| path)).into_iter().collect()
 }
 
 /// The name under which a `VOLUME` of the image is recorded.

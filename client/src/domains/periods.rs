@@ -9,11 +9,13 @@ use crate::error::OperationError;
 use crate::objects::Author;
 use crate::values::Write;
 use crate::{Client, Error};
+use std::ffi::OsString;
 use std::time::Duration;
 use tercet_api::jobs::{PERIODS, Run, last_success};
 use tercet_core::ids::{HolderId, LeaseId, TenantId};
 use tercet_core::rejection::Code;
 use tercet_core::time::WallMillis;
+use tercet_core::wire::sha256;
 use tokio::time::{Instant, sleep};
 
 /// The most periods in the record.
@@ -78,16 +80,21 @@ impl Period {
         client: &Client,
         author: Author,
         (tenant, role): (&TenantId, &LeaseId),
-        holder: &HolderId,
+        (holder, command): (&HolderId, &[OsString]),
         schedule: Schedule,
         alert_after: Option<Duration>,
     ) -> Self {
+        let mut entry = Entry::new(holder, schedule, alert_after, crate::clock::now());
+        // Viewers can read the record, so the hash is too short to confirm a guess of a long secret among the arguments.
+        let words = Vec::from_iter(command.iter().map(|word| word.as_encoded_bytes())).join(&0);
+        entry.run.command = Some(format!("{:.8}", sha256(&words).to_string()));
+
         Self {
             client: client.with_patience(Patience::interactive(ATTEMPT_TIMEOUT)),
             author,
             tenant: tenant.clone(),
             value: format!("{PERIODS}{role}"),
-            entry: Entry::new(holder, schedule, alert_after, crate::clock::now()),
+            entry,
         }
     }
 
@@ -99,11 +106,17 @@ impl Period {
     /// Whether the period is done, which it then says.
     pub async fn is_done(&self, patience: Duration) -> Result<bool, OperationError> {
         let (version, runs) = persist(patience, async || self.read().await).await?;
-        if let Some(last) = runs.first().filter(|last| self.entry.end_of(last).is_none()) {
-            let advice = "give every machine the same --once-per and --zone, or the job runs once for each";
-            crate::tell!("warning: the last run had another period, {} to {}; {advice}", last.from, last.to);
-        }
+        self.expect_own(&runs)?;
         Ok(self.stop_if_done(version, runs).await)
+    }
+
+    /// Fails if another job or another schedule has done the current period. This job would otherwise never run, or run twice.
+    fn expect_own(&self, runs: &[Run]) -> Result<(), OperationError> {
+        let Some(why) = self.entry.conflict(runs, crate::clock::now()) else { return Ok(()) };
+        let value = format!("{}/{}", self.tenant, self.value);
+        Err(OperationError::Refused(format!(
+            "{why}. If you have changed the job, wait for its next period, or delete the value {value}"
+        )))
     }
 
     /// Records a step of this holder. Returns false if the period was done already.
@@ -115,6 +128,11 @@ impl Period {
     /// The outer error may be temporary.
     async fn try_to_record(&self, step: Step) -> Result<Result<bool, OperationError>, Error> {
         let (version, runs) = self.read().await?;
+        if step == Step::Begun
+            && let Err(refusal) = self.expect_own(&runs)
+        {
+            return Ok(Err(refusal));
+        }
         if self.stop_if_done(version, runs.clone()).await {
             return Ok(Ok(false));
         }
@@ -176,13 +194,25 @@ impl Period {
 impl Entry {
     fn new(holder: &HolderId, schedule: Schedule, alert_after: Option<Duration>, now: WallMillis) -> Self {
         let [from, to] = schedule(now).map(WallMillis::to_rfc3339);
-        let (done, at, exit_code, last_success, alert_at) = Default::default();
-        let run = Run { from, to, holder: holder.clone(), done, at, exit_code, last_success, alert_at };
+        let (command, done, at, exit_code, last_success, alert_at) = Default::default();
+        let run = Run { from, to, holder: holder.clone(), command, done, at, exit_code, last_success, alert_at };
         Self { run, schedule, alert_after }
     }
 
     fn is(&self, run: &Run) -> bool {
         (&run.from, &run.to) == (&self.run.from, &self.run.to)
+    }
+
+    fn conflict(&self, runs: &[Run], now: WallMillis) -> Option<String> {
+        let now = now.to_rfc3339();
+        runs.iter().filter(|run| run.done).find_map(|run @ Run { from, to, holder, command, .. }| {
+            if self.is(run) && command.is_some() && *command != self.run.command {
+                return Some(format!("{holder} has done period {from} with another command; give each job its own role"));
+            }
+            (self.end_of(run).is_none() && (from..to).contains(&&now)).then(|| {
+                format!("{holder} has done another period, from {from} to {to}; give every machine the same --once-per and --zone")
+            })
+        })
     }
 
     /// The end of a run's period, if that is one of this schedule.
@@ -279,6 +309,22 @@ mod tests {
         assert_eq!((runs[0].exit_code, runs[0].alert_at), (Some(9), Some(at(8))));
         (7..40).for_each(|minute| assert!(ran(&mut runs, minute, minute, Step::Failed(9))));
         assert_eq!(last_success(&runs), Some(at(5)));
+    }
+
+    #[test]
+    fn a_period_that_another_command_or_schedule_has_done_is_refused_while_it_lasts() {
+        let with = |command: &str, mut entry: Entry| {
+            entry.run.command = Some(command.into());
+            entry
+        };
+        let runs = with("backup", entry(5)).added_to(Vec::new(), Step::Succeeded, at(5));
+        assert_eq!(with("backup", entry(5)).conflict(&runs, at(5)), None);
+        assert!(with("report", entry(5)).conflict(&runs, at(5)).unwrap().contains("another command"));
+        assert_eq!(with("report", entry(6)).conflict(&runs, at(6)), None);
+
+        let hourly = with("backup", Entry { schedule: Box::new(|_| [at(0), at(60)]), ..entry(0) });
+        assert!(hourly.conflict(&runs, at(5)).unwrap().contains("another period"));
+        assert_eq!(hourly.conflict(&runs, at(6)), None);
     }
 
     #[test]

@@ -45,7 +45,7 @@ fn a_job_may_finish_runs_once_per_period_and_has_a_true_exit_code() {
         let slow = start(&cli, "last --grace 200ms", stubborn);
         says(&slow, "begun");
         process::signal(slow.pid(), Signal::SIGTERM);
-        exits(slow, 137, "the grace period is over");
+        exits(slow, 143, "the grace period is over");
         start(&cli, "last --grace 10m", stubborn)
     });
     says(&last, "begun");
@@ -54,7 +54,7 @@ fn a_job_may_finish_runs_once_per_period_and_has_a_true_exit_code() {
     cluster.kill_cloud("aws");
     cluster.kill_cloud("gcp");
     exits(start(&cli, "last --timeout 1s", "true"), 4, "error");
-    exits(last, 137, "could not be renewed");
+    exits(last, 143, "could not be renewed");
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn a_stopped_command_keeps_the_role_until_it_exits(cluster: &Cluster) {
     outlasts_a_lease(&cli, "batch");
     exits(rival, 5, "is held by db1-example");
     std::fs::write(file, "").unwrap();
-    exits(leader, 9, "batch is released");
+    exits(leader, 143, "batch is released");
 
     // The outer shell dies of the signal at once.
     let job = r#"sh -c 'trap "sleep 1; echo finished; exit" TERM; echo begun; while :; do sleep 0.2; done'; true"#;
@@ -141,15 +141,14 @@ fn a_period_is_repeated_until_it_succeeds(cluster: &Cluster) {
     let stopped = job(&cli, "stopped", "trap 'exit 0' TERM; echo ready; sleep 600 & wait");
     says(&stopped, "ready");
     process::signal(stopped.pid(), Signal::SIGTERM);
-    exits(stopped, 143, "the period is not done");
+    exits(stopped, 143, "does not count as done");
     let dying = job(&cli, "dies", "exec sleep 600");
     says(&dying, "begun");
     let standbys = [(); 2].map(|()| job(&cli, "succeeds", "true"));
     standbys.iter().for_each(|it| says(it, "waits for"));
     process::signal(dying.pid(), Signal::SIGKILL);
     standbys.into_iter().for_each(|it| exits(it, 0, "is released"));
-    // Another period runs, and does not make the record forget this one.
-    exits(start(&cli, "nightly --once-per 1m", "echo begun"), 0, "begun");
+    exits(start(&cli, "nightly --once-per 1m", "echo begun"), 3, "error");
     exits(job(&cli, "late", "true"), 0, "is done: succeeds ran the command");
     let expected = ["fails", "stopped", "dies", "succeeds"].map(|who| format!("{who} 1970-01-01T00:00:00.000Z\n"));
     assert_eq!(std::fs::read_to_string(&runs).unwrap(), expected.concat());

@@ -54,7 +54,7 @@ struct Request {
 #[schema(as = ServiceConfig)]
 struct Config {
     workload_type: Option<String>,
-    /// `verified` keeps a tier from counting declared facts.
+    /// `declared` accepts a weaker tier that counts declared facts, if the verified ones do not suffice.
     #[schema(value_type = Option<String>)]
     evidence: Option<Evidence>,
     /// Fields of the service, such as `compliance_requirements` and `image`.
@@ -177,13 +177,21 @@ impl Draft {
 
         let had_tier = draft.fleet.services.get(&service.name).is_some_and(|it| it.tier == tier);
         let needs_proof = Standard::named(&tier).is_some_and(|it| it.tier().evidence == Evidence::Verified);
-        let may_count_declared = needs_proof && has_facts && !had_tier && config.evidence != Some(Evidence::Verified);
+        let may_count_declared = needs_proof && has_facts && !had_tier;
         let with_tier =
             |tier: &str| Spec::from_iter(config.fields.clone().into_iter().chain([("tier".into(), json!(tier))]));
         let before_service = draft.steps.len();
         draft.put(&service, with_tier(&tier), stored_service.as_ref())?;
         let mut placed = draft.place(&service.name, &unusable)?;
-        if placed.is_err() && may_count_declared {
+        if let Err(why) = &mut placed
+            && may_count_declared
+            && config.evidence.is_none()
+        {
+            *why += &format!(
+                "; {tier} counts only verified facts. With \"evidence\": \"declared\" in service_config, the service gets the \
+                 weaker tier {tier}-declared, which counts declared ones"
+            );
+        } else if placed.is_err() && may_count_declared && config.evidence == Some(Evidence::Declared) {
             // The weaker promise gets a name of its own, so that nothing shows it as the built-in tier.
             let own = ObjectId::new(TIER, format!("{tier}-declared"));
             let stored = cluster.object(&own).await?;

@@ -90,6 +90,10 @@ impl Retention {
         Ok(id)
     }
 
+    pub fn has_pulled(&self, image: &str) -> bool {
+        lock(&self.record).pulled.values().any(|names| names.contains(&with_tag(image)))
+    }
+
     pub fn note_fetched(&self, service: &str, id: &str) {
         self.change(|record| {
             let Some(Needed { fetched, .. }) = record.needed(service, Some(id)) else { return };

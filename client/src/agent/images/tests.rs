@@ -76,3 +76,14 @@ async fn a_short_hexadecimal_name_is_not_the_beginning_of_an_id() {
     assert_eq!(engine.image_id("01").await, Ok(None));
     assert_eq!(engine.image_id("0123456789ab").await, Ok(Some(ID.into())));
 }
+
+#[tokio::test]
+async fn only_a_tag_that_the_agent_has_pulled_is_pulled_again() {
+    let folder = tempfile::tempdir().unwrap();
+    let (engine, state) = (engine(folder.path()).await, folder.path());
+    assert!(!Images::new(None, state).has_pulled(PRIVATE), "it may have been built here");
+
+    fetch(&engine, state, "shop", PRIVATE, Some("good")).await.unwrap();
+    assert!(Images::new(None, state).has_pulled(PRIVATE));
+    assert!(!Images::new(Some(state.into()), state).has_pulled(PRIVATE), "archives replace the registry");
+}

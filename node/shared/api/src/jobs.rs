@@ -18,6 +18,9 @@ pub struct Run {
     /// Its end.
     pub to: String,
     pub holder: HolderId,
+    /// The start of the hash of the command and its arguments. Earlier releases did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
     /// Whether the command has succeeded.
     pub done: bool,
     /// When the command ended, or else when it began.

@@ -204,3 +204,7 @@ pub const SAFE_QUEUES_SINCE: u32 = 13;
 pub const STATED_FIELDS_SINCE: u32 = 13;
 /// From this version of the register rules, a retention also erases the events that confirmers have rejected.
 pub const REJECTED_EXPIRE_SINCE: u32 = 13;
+/// The version of the register rules that added the `role-control` kind, and reserved the source of a role's ledger.
+pub const SAFE_ROLES_SINCE: u32 = 13;
+/// From this version of the register rules, an undated downgrade starts next month, an undated tax this month, and a late SLA credit is on the next invoice.
+pub const SAFE_TERMS_SINCE: u32 = 13;

@@ -18,6 +18,8 @@ pub enum DeviceNote<'a> {
     VolumeLow(&'a str),
     /// This service's container has volumes that are deleted with it. The note's lines are their paths.
     AnonymousVolumes(&'a str),
+    /// The lines are the registry's digests of the image that the device has pulled for this service's next revision.
+    Digests(&'a str),
 }
 
 impl DeviceNote<'_> {
@@ -28,6 +30,7 @@ impl DeviceNote<'_> {
             Self::DiskLow => "disk-low".to_owned(),
             Self::VolumeLow(service) => of("volume-low", service),
             Self::AnonymousVolumes(service) => of("anonymous", service),
+            Self::Digests(service) => of("digests", service),
         };
         volume_key(OWNER, &name)
     }

@@ -68,3 +68,30 @@ fn a_standby_that_could_not_take_over_is_named_within_a_minute_and_the_advice_re
     guide.await_repair(&members);
     assert_eq!(guide.primary_of(&members), primary);
 }
+
+#[test]
+fn without_a_standby_in_sync_the_shop_waits_for_its_primary_and_the_alert_says_so() {
+    let Some(guide) = Guide::prepare(&[]) else { return };
+    let members = guide.placed("shop/db");
+    let primary = guide.primary_of(&members);
+    let standbys = Vec::from_iter(members.iter().copied().filter(|it| *it != primary));
+    guide.sql("CREATE TABLE rows AS SELECT 0 AS n").unwrap();
+
+    // The primary goes on with one standby, and both are lost while the other lacks a row.
+    let [synchronous, behind] = standbys[..] else { panic!("{standbys:?}") };
+    guide.clouds(&format!("off {behind}"));
+    guide.primary_of(&[primary, synchronous]);
+    guide.sql("INSERT INTO rows VALUES (1)").unwrap();
+    guide.clouds(&format!("off {primary} {synchronous}"));
+    guide.clouds(&format!("on {behind}"));
+
+    eventually("the alert names the way on", 2 * LIMIT, || {
+        let alert = guide.out_of_sync().unwrap_or_default();
+        check(alert.contains("Bring the last primary back"), || guide.lab.sh("tercet alert list"))
+    });
+    assert!(guide.sql("INSERT INTO rows VALUES (2)").is_err());
+
+    guide.clouds(&format!("on {primary} {synchronous}"));
+    guide.await_repair(&members);
+    assert_eq!(eventually("the primary answers", LIMIT, || guide.sql("SELECT sum(n) FROM rows")).trim(), "1");
+}

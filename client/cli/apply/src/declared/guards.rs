@@ -1,5 +1,6 @@
 //! Runs the library's guards on a plan, and decides whether a plan that loses data or money goes on.
 
+use super::kinds::ROLE;
 use super::plan::Step;
 use super::{AT_ONCE, Cluster, Plan, first_of, sources};
 use clap::Args;
@@ -10,7 +11,8 @@ use std::path::Path;
 use tercet::context::read_signing_key;
 use tercet::plan::{Guarded, LOSES};
 use tercet_cli_kit::exit::{Failure, REFUSED};
-use tercet_core::declared::ObjectId;
+use tercet_core::declared::{Declared, ObjectId};
+use tercet_core::leases::ControlSpec;
 
 /// The flags of the commands whose plan may lose more than the user expects.
 #[derive(Debug, Clone, Args)]
@@ -50,6 +52,8 @@ impl LossArgs {
 impl Cluster<'_> {
     /// Refuses or amends the steps that would undo a deliberate removal or stop.
     pub async fn guard(&self, plan: &mut Plan, may_restore_keys: bool) -> Result<(), Failure> {
+        self.expect_controlled_roles(plan).await?;
+
         let mut is_amended = false;
         for step in &mut plan.steps {
             match self.client.guard_edit(step, may_restore_keys).await? {
@@ -62,6 +66,22 @@ impl Cluster<'_> {
 
         if is_amended {
             plan.drop_unchanged();
+        }
+        Ok(())
+    }
+
+    /// A freeze of a role that does not exist would be stored, and freeze nothing.
+    async fn expect_controlled_roles(&self, plan: &Plan) -> Result<(), Failure> {
+        for step in plan.steps.iter().filter(|step| step.id.kind == ControlSpec::KIND && step.after.is_some()) {
+            let role = ObjectId::new(ROLE, &step.id.name);
+            let exists = match plan.steps.iter().find(|other| other.id == role) {
+                Some(other) => other.after.is_some(),
+                None => self.object(&role).await?.is_some_and(|it| it.spec.is_some()),
+            };
+            if !exists {
+                let why = format!("there is no {role}; declare it first, or in the same file");
+                return Err(Failure::new(REFUSED, sources::place(plan.file.as_ref(), step.line, &why)));
+            }
         }
         Ok(())
     }

@@ -21,7 +21,7 @@ use tercet_core::services::kind::{DEVICE, PLACEMENT, ROLLOUT, SERVICE};
 use tercet_core::services::rollout::{
     Agent, Dns, Inputs, Observation, Pause, RevisionRef, RolloutSpec, Stage, Timers, release_key,
 };
-use tercet_core::services::{DeviceId, Observed, Planner, Revision};
+use tercet_core::services::{DeviceId, DeviceNote, Observed, Planner, ReplicaStatus, Revision};
 use tercet_core::traffic::{Health, Subject};
 use tokio::time::Instant;
 
@@ -184,6 +184,7 @@ impl Service {
         let (objects, fleet) = (round.objects, &round.objects.fleet);
         let placed = fleet.placements.get(name).into_iter().chain(fleet.moves.get(name)).flatten();
         let paused = fleet.paused(name);
+        let other_build = other_build(round, name, &self.wanted, placed.clone());
         let mut inputs =
             Inputs::new(&self.wanted, now_ms, placed.filter(|it| !paused.contains(*it)).cloned().collect());
         inputs.replicated = fleet.placements.get(name).filter(|_| fleet.is_replicated(name)).map(BTreeSet::len);
@@ -211,7 +212,10 @@ impl Service {
         for device in devices {
             let silence_ms = round.reports.silence(&device).map_or(u64::MAX, |silence| silence.as_millis() as u64);
             let dns = routed.dns(round, &device, &mut self.removed);
-            let mut observation = Observation::new(agent(round, name, &device), silence_ms, dns);
+            let failed =
+                other_build.as_ref().filter(|(of, _)| *of == device).map(|(_, status)| Agent::Reports(Some(status)));
+            let mut observation =
+                Observation::new(failed.unwrap_or_else(|| agent(round, name, &device)), silence_ms, dns);
             observation.is_drained = fleet.drained.contains(&device);
             inputs.devices.insert(device, observation);
         }
@@ -302,6 +306,28 @@ fn agent<'a>(round: &Round<'a>, name: &str, device: &DeviceId) -> Agent<'a> {
     }
 }
 
+/// A device that has pulled another build of the wanted image than the first one, with a status in which that pull has failed.
+fn other_build<'a>(
+    round: &Round<'_>,
+    name: &str,
+    wanted: &Revision,
+    devices: impl Iterator<Item = &'a DeviceId>,
+) -> Option<(DeviceId, ReplicaStatus)> {
+    let mut pulled = devices.filter_map(|device| {
+        let Agent::Reports(Some(status)) = agent(round, name, device) else { return None };
+        let digests = BTreeSet::from_iter(DeviceNote::Digests(name).lines(round.reports.device(device)?));
+        (status.prepared.as_ref()?.revision == wanted.id() && !digests.is_empty()).then_some((device, status, digests))
+    });
+
+    let (first, _, build) = pulled.next()?;
+    let (device, status, _) = pulled.find(|(.., other)| other.is_disjoint(&build))?;
+    let mut status = status.clone();
+    status.prepared.as_mut()?.error = Some(format!(
+        "its tag names another build than on {first}; run `tercet service restart`, or name the image by its digest"
+    ));
+    Some((device.clone(), status))
+}
+
 /// Whether another device can take a service's single replica. The search runs only while that replica waits for its
 /// update.
 fn has_spare(round: &Round<'_>, name: &str, rollout: &RolloutSpec, device: &DeviceId) -> bool {
@@ -350,8 +376,11 @@ fn out_of_sync(name: &str, devices: &BTreeSet<DeviceId>, in_sync: usize, is_vaca
     // Without a primary no standby can be in sync, and any of them may have the latest data.
     if is_vacant {
         let show = Command::new("tercet service show").arg(name);
-        let says =
-            format!("no replica is the primary, so the standbys are not in sync; keep their volumes, and see `{show}`");
+        let says = format!(
+            "no replica is the primary, so the standbys are not in sync; keep their volumes, and see `{show}`. Bring the last primary \
+             back, or accept the loss of what a standby lacks with `tercet role handover ROLE --to on-DEVICE --force`. \
+             If the program elects its primary, use its own command for that"
+        );
         return Some(Raised::new(name, "out-of-sync", Severity::Critical, says));
     }
 

@@ -220,13 +220,26 @@ fn service_effects(change: &Transition<'_>) -> Vec<String> {
 
 /// A deletion loses nothing, because the volumes keep their placement. A service that goes on without one may leave its devices.
 fn service_losses(change: &Transition<'_>) -> Vec<String> {
-    if change.before.is_none() || change.after.is_none() {
-        return Vec::new();
-    }
+    let read = |spec: Option<&Spec>| serde_json::from_value::<ServiceDefinition>(spec?.clone().into()).ok();
+    let (before, Some(after)) = (read(change.before), read(change.after)) else { return Vec::new() };
+
+    let migrates_nothing = |it: &ServiceDefinition| !it.release.is_empty() && it.keeps_data() && !it.release_volumes;
+    let release = (migrates_nothing(&after) && !before.as_ref().is_some_and(migrates_nothing)).then(|| {
+        "its release command would succeed on empty data; if it needs the volumes, add `release_volumes = true`"
+            .to_owned()
+    });
+    let Some(before) = before else { return Vec::from_iter(release) };
+
+    // A service with a role copies its data itself.
+    let is_larger_tier = after.replicas.is_none() && after.tier != before.tier && after.tier != "bronze";
+    let grows = after.replicas.unwrap_or(1) > before.replicas.unwrap_or(1) || is_larger_tier;
+    let empty = (grows && before.keeps_data() && after.keeps_data() && after.role.is_none())
+        .then(|| "each new replica starts with empty volumes and gets traffic; Tercet copies no data".to_owned());
 
     let dropped = removed_mounts(change).into_iter().filter(|(_, is_moved)| !is_moved).map(|(name, _)| unmounted(name));
     let disposable = change.added("disposableVolumes").into_iter();
-    dropped.chain(disposable.map(|it| format!("the data in volume {it} is lost whenever a replica moves"))).collect()
+    let disposable = disposable.map(|it| format!("the data in volume {it} is lost whenever a replica moves"));
+    dropped.chain(disposable).chain(empty).chain(release).collect()
 }
 
 /// The volumes whose mounts are removed, each with whether it gets another.

@@ -6,12 +6,12 @@ use serde_json::{Value, json};
 use tercet_core::accounts::{self, Account, Named};
 use tercet_core::agents::{self, AgentDefinition, SigningSpec};
 use tercet_core::confirmers::{self, ConfirmersSpec};
-use tercet_core::leases::RoleSpec;
+use tercet_core::leases::{ControlSpec, RoleSpec};
 use tercet_core::register::tokens::{self, AuthenticationSpec};
 use tercet_core::secrets::SecretSpec;
 use tercet_core::tenants::{self, SeedSpec, TenantSpec};
 
-pub const KINDS: &[Kind] = &[SEED, TENANT, ACCOUNT, CONFIRMERS, ROLE, AGENT, SIGNING, SECRET];
+pub const KINDS: &[Kind] = &[SEED, TENANT, ACCOUNT, CONFIRMERS, ROLE, ROLE_CONTROL, AGENT, SIGNING, SECRET];
 pub const ADMINISTRATION: &[Kind] = &[AUTHENTICATION, ADMINISTRATORS];
 
 const KEY: &str = "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a";
@@ -89,6 +89,17 @@ const ROLE: Kind = Kind::of::<RoleSpec>("role", Scope::Tenant, "A leader electio
     ])
     .on_create("candidates can ask for it")
     .on_delete("it is no longer granted; the current holder keeps it until the lease expires");
+
+const ROLE_CONTROL: Kind = Kind::of::<ControlSpec>(
+    "role-control",
+    Scope::Tenant,
+    "The freeze and the preferred holder of the role of the same name. `tercet role` writes it.",
+)
+.fields(&[
+    Field::new("frozen", Bool, "Only the last holder may have the role.").default("false"),
+    Field::new("preferred", Text, "The candidate that gets the first chance at a free role.").example("web-1"),
+])
+.on_delete("the role is thawed, and prefers nobody");
 
 const AGENT: Kind =
     Kind::of::<AgentDefinition>("agent", Scope::Tenant, "A process that reports its health, and may hold roles.")

@@ -56,6 +56,11 @@ pub fn apply(mut view: DomainView<'_, Fact>, command: &Command) -> Answer<Option
             put(view, &spec, asked)?;
             ledger::set(view.records, &spec.tenant, &spec.lease, ledger.as_ref());
         }
+        Command::Control { tenant, lease, frozen, preferred, asked } => {
+            if let Some(Lease { spec, .. }) = find(view.records, tenant, lease)? {
+                put(view, &Spec { frozen: *frozen, preferred: preferred.clone(), ..spec }, asked)?;
+            }
+        }
         Command::Remove { tenant, lease } => {
             // The last vote is kept, so that a re-created role never reuses a fencing token.
             if let Some(known) = find(view.records, tenant, lease)? {

@@ -1,8 +1,9 @@
-//! Roles as declared objects. The preferred holder and the frozen flag are runtime settings, and are not declared.
+//! Roles as declared objects. A freeze and a preferred holder are an object of their own, so that applying a file changes neither.
 
 use super::{Asked, Command, MAX_DURATION_MS, MIN_DURATION_MS, Scope};
 use crate::base::declared::{Declared, Declarer, Materialized, Needs, ObjectId};
-use crate::base::ids::{LeaseId, TenantId};
+use crate::base::ids::{HolderId, LeaseId, TenantId};
+use crate::base::rules::SAFE_ROLES_SINCE;
 use serde::{Deserialize, Serialize};
 
 /// A role in the register.
@@ -53,18 +54,61 @@ impl Materialized for RoleSpec {
     fn put_by(self, id: &ObjectId, _: &[[u8; 32]], by: &Declarer) -> Self::Command {
         let (tenant, name) = id.in_tenant().expect("it was checked");
         let lease = LeaseId::new(name).expect("it was checked");
-        let mut asked = Asked { by: by.account.clone(), why: Some(by.why.clone()), at: by.at };
-        // The reason that the author gave for declaring the role may be too long for the role's history, or otherwise
-        // invalid there. It is then left out of that history; the register still has it.
-        if asked.check().is_err() {
-            asked.why = None;
-        }
         let Self { lease_ms: duration_ms, ledger, scope } = self;
-        Box::new(Command::Declare { tenant, lease, scope, duration_ms, ledger, asked })
+        Box::new(Command::Declare { tenant, lease, scope, duration_ms, ledger, asked: asked(by) })
     }
 
     fn remove(id: &ObjectId) -> Option<Self::Command> {
         let (tenant, name) = id.in_tenant().ok()?;
         Some(Box::new(Command::Remove { tenant, lease: LeaseId::new(name).ok()? }))
+    }
+}
+
+/// The reason for a change may be too long for the role's history, or otherwise invalid there. It is then left out of that history; the
+/// register still has it.
+fn asked(by: &Declarer) -> Asked {
+    let asked = Asked { by: by.account.clone(), why: Some(by.why.clone()), at: by.at };
+    if asked.check().is_ok() { asked } else { Asked { why: None, ..asked } }
+}
+
+/// The freeze and the preferred holder of the role with the same name. A cloud that was away or was renewed gets them from the register.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ControlSpec {
+    /// While a role is frozen, only its last holder gets a vote.
+    #[serde(default)]
+    pub frozen: bool,
+    /// The candidate that gets the first chance at a free role.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preferred: Option<HolderId>,
+}
+
+impl Declared for ControlSpec {
+    const KIND: &'static str = "role-control";
+    const SINCE: u32 = SAFE_ROLES_SINCE;
+
+    /// It does not need its role, which an administrator could otherwise not delete alone.
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        let (tenant, name) = id.in_tenant()?;
+        LeaseId::new(name).map_err(|error| error.to_string())?;
+        Ok(Needs { tenant: Some(tenant), ..Needs::default() })
+    }
+}
+
+impl Materialized for ControlSpec {
+    type Command = Box<Command>;
+
+    fn put(self, id: &ObjectId, secrets: &[[u8; 32]]) -> Self::Command {
+        self.put_by(id, secrets, &Declarer::default())
+    }
+
+    fn put_by(self, id: &ObjectId, _: &[[u8; 32]], by: &Declarer) -> Self::Command {
+        let (tenant, name) = id.in_tenant().expect("it was checked");
+        let lease = LeaseId::new(name).expect("it was checked");
+        Box::new(Command::Control { tenant, lease, frozen: self.frozen, preferred: self.preferred, asked: asked(by) })
+    }
+
+    fn remove(id: &ObjectId) -> Option<Self::Command> {
+        Some(Self::default().put(id, &[]))
     }
 }

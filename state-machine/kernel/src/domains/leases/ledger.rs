@@ -5,7 +5,9 @@ use super::apply::find;
 use crate::base::canonical::canonicalise;
 use crate::base::content::Content;
 use crate::base::ids::{EventKey, LeaseId, TenantId};
+use crate::base::learnt::learnt;
 use crate::base::records::{Fatal, Records, RecordsMut};
+use crate::base::rules::SAFE_ROLES_SINCE;
 use crate::base::table::{Prefix, Record, Table, named};
 use crate::base::time::WallMillis;
 
@@ -14,6 +16,14 @@ use crate::base::time::WallMillis;
 const LEDGERS: Table<TenantId> = Table::new(Prefix::RoleLedgers);
 
 impl Record for TenantId {}
+
+/// The start of an entry's source.
+const SOURCE: &str = "/roles/";
+
+/// Whether an event of an unsigned tenant has the key of an entry. Only the clouds write those, and each confirms only what it has seen itself.
+pub(crate) fn is_entry(records: &dyn Records, key: &EventKey) -> Result<bool, Fatal> {
+    Ok(key.source().starts_with(SOURCE) && learnt(records)? >= SAFE_ROLES_SINCE)
+}
 
 pub(super) fn set(records: &mut dyn RecordsMut, tenant: &TenantId, lease: &LeaseId, ledger: Option<&TenantId>) {
     let key = named(tenant, lease.as_str());
@@ -36,7 +46,7 @@ pub fn entry(
 
     let role = format!("{tenant}/{lease}");
     let said = serde_json::json!({ "holder": tenure.holder, "role": role, "token": tenure.token });
-    let key = EventKey::new(format!("/roles/{role}"), tenure.token.to_string());
+    let key = EventKey::new(format!("{SOURCE}{role}"), tenure.token.to_string());
 
     // Building the event fails only for a fencing token beyond 2^53, the limit of canonical JSON, which only a
     // Byzantine cloud would grant.

@@ -26,10 +26,11 @@ pub use campaign::Look;
 pub use campaign::{Campaign, Plan, Unusable};
 
 #[doc(hidden)]
-pub use declared::RoleSpec;
+pub use declared::{ControlSpec, RoleSpec};
 pub use grant::{Grant, Granted, NotGranted, NotVoted, SignedVote};
 #[doc(hidden)]
 pub use ledger::entry as ledger_entry;
+pub(crate) use ledger::is_entry as is_ledger_entry;
 #[doc(hidden)]
 pub use waits::{MAX_WAITS, Waits};
 
@@ -376,6 +377,8 @@ pub enum Command {
     Claim { claim: Claim, waited_out: Option<Ballot>, voted_at: WallMillis },
     /// Like `Show`, but the history records a holder's move to a new fencing token as such, and not as a failover.
     ShowMove(Grant, WallMillis),
+    /// Sets a lease's freeze and preferred holder. Like `Declare`, it is derived from the register.
+    Control { tenant: TenantId, lease: LeaseId, frozen: bool, preferred: Option<HolderId>, asked: Asked },
 }
 
 /// The reason that a role's history gives for a tenure that continues the previous one.

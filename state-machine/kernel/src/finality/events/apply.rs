@@ -12,6 +12,7 @@ use crate::base::rules::{FINAL_SEALS_SINCE, PEERS_SINCE};
 use crate::base::time::WallMillis;
 use crate::base::transparency::{Leaf, Predecessor, Verdict, Vote};
 use crate::base::wire::sha256;
+use crate::domains::leases::is_ledger_entry;
 use crate::domains::tenants::{Confirm, Tenant, TenantSignature};
 use crate::finality::backlog::{self, Places};
 use crate::finality::ledger::Fact;
@@ -71,6 +72,10 @@ pub fn submit(
     }
     if tx.ledger.is_decision(&tenant.id, &content.key) {
         let detail = format!("the source {} is reserved for confirmers' decisions; use another", content.key.source());
+        return refuse(Code::Forbidden, detail);
+    }
+    if tenant.unsigned && is_ledger_entry(tx.records, &content.key)? {
+        let detail = format!("the source {} is reserved for the holders of roles; use another", content.key.source());
         return refuse(Code::Forbidden, detail);
     }
     content.check().map_err(|error| Rejection::InvalidContent(error.to_string()))?;

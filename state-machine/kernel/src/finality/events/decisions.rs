@@ -14,6 +14,7 @@ use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::WallMillis;
 use crate::base::transparency::Verdict;
 use crate::base::withdrawal;
+use crate::domains::leases::is_ledger_entry;
 use crate::domains::tenants::{Confirm, Tenant};
 use crate::finality::ledger::{InMemory, Ledger, Tx};
 use serde::{Deserialize, Serialize};
@@ -106,6 +107,9 @@ impl Ledger {
 impl Tx<'_> {
     /// Like [`Ledger::votes_at_once`], for a known content. Nobody decides a withdrawal.
     pub(super) fn votes_for(&self, tenant: &Tenant, content: &Content) -> Result<bool, Fatal> {
+        if tenant.unsigned && is_ledger_entry(self.records, &content.key)? {
+            return Ok(false);
+        }
         Ok(self.ledger.votes_at_once(tenant, &content.key)
             || (withdrawal::is_one(content) && !tenant.id.is_reserved() && learnt(self.records)? >= INDEX_SINCE))
     }

@@ -42,19 +42,6 @@ impl Advice {
                 let all = all.into_iter().flatten().filter_map(|it| Some((it.name, it.spec?)));
                 routes.extend(all.filter(|(_, spec)| spec["service"] == step.id.name.as_str()));
             }
-            let may_grow = |before: &ServiceDefinition| after.replicas > before.replicas || after.tier != before.tier;
-            if before.as_ref().is_some_and(may_grow) && after.keeps_data() {
-                let service = &step.id.name;
-                advice.warnings.push(format!(
-                    "each new replica of {service} starts with empty volumes and gets traffic; Tercet copies no data"
-                ));
-            }
-            if !after.release.is_empty() && !after.volumes.is_empty() && !after.release_volumes {
-                let service = &step.id.name;
-                advice.warnings.push(format!(
-                    "the release command of {service} runs without its volumes; if it migrates them, add `release_volumes = true`"
-                ));
-            }
             if after.release_volumes && after.replicas != Some(1) {
                 let service = &step.id.name;
                 advice.warnings.push(format!(
@@ -63,7 +50,7 @@ impl Advice {
             }
             if before.is_some_and(|before| before.image.is_some() && !before.has_container_of(&after)) {
                 advice.warnings.extend(gap(cluster, &step.id.name, &after).await);
-                advice.warnings.extend(deleted_volumes(cluster, &step.id.name, &after).await);
+                advice.warnings.extend(undeclared_volumes(cluster, &step.id.name, &after).await);
             }
             advice.rollouts.push(step.id.name.clone());
         }
@@ -92,7 +79,7 @@ impl Advice {
         let mut advice = Self::default();
         for service in services {
             let Some(declared) = definition(cluster, service).await else { continue };
-            advice.warnings.extend(deleted_volumes(cluster, service, &declared).await);
+            advice.warnings.extend(undeclared_volumes(cluster, service, &declared).await);
         }
         advice
     }
@@ -140,17 +127,16 @@ pub fn unpublished(host: &str, service: &str, definition: &ServiceDefinition) ->
     })
 }
 
-/// The warning for a change that deletes the data in a `VOLUME` of the running image. Only the devices know the image.
-async fn deleted_volumes(cluster: &Cluster<'_>, service: &str, definition: &ServiceDefinition) -> Option<String> {
+/// The warning for a running container with a `VOLUME` that its service does not declare. Only the devices know the image.
+async fn undeclared_volumes(cluster: &Cluster<'_>, service: &str, definition: &ServiceDefinition) -> Option<String> {
     let read = |cloud: OneCloud| async move { cloud.service_details(service).await };
     let paths = |details: &ServiceDetails| Some(details.anonymous_volumes.clone());
     let paths = cluster.client.quorum_by(&format!("the volumes of {service}"), read, paths).await.ok()?.0.into_inner();
-    let later = if definition.keeps_data() { "" } else { ", and add the path to `volumes`" };
+    let paths =
+        paths.iter().filter(|path| !definition.keeps_data() && definition.volumes.iter().all(|it| it.path != **path));
+    let paths = Vec::from_iter(paths.map(|path| shown(path))).join(", ");
     (!paths.is_empty()).then(|| {
-        format!(
-            "this change deletes the data of {service} in its image's VOLUME {}; to keep it, copy it out first{later}",
-            Vec::from_iter(paths.iter().map(|path| shown(path))).join(", ")
-        )
+        format!("the image of {service} keeps data in {paths}; until `volumes` has that path, a new version fails, and a move loses the data")
     })
 }
 

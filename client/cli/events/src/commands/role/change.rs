@@ -1,10 +1,11 @@
 //! `tercet role freeze`, `thaw`, `prefer` and `handover`.
 
-use super::{Views, Which, put_everywhere};
+use super::{Views, Which, control};
 use clap::Args;
 use serde_json::json;
 use tercet::client::Patience;
 use tercet::leases::{self, expect_caught_up};
+use tercet_cli_apply::declared::Cluster;
 use tercet_cli_kit::exit::Failure;
 use tercet_cli_kit::output;
 use tercet_cli_kit::session::{DEFAULT_TIMEOUT, Globals};
@@ -97,15 +98,13 @@ pub async fn prefer(globals: &Globals, command: &Prefer) -> Result<(), Failure> 
 }
 
 async fn change(globals: &Globals, which: &Which, change: impl Fn(&mut Spec)) -> Result<(), Failure> {
-    let asked = which.asked.asked(None)?;
-    let (context, client) = globals.asking()?;
-    let views = Views::ask(&client, &which.tenant.tenant(&context)?, &which.name).await?;
+    let cluster = Cluster::of(globals)?;
+    let views = Views::ask(&cluster.client, &which.tenant.tenant(&cluster.context)?, &which.name).await?;
     views.expect_two()?;
-    let spec = views.changed(change)?;
-    let before = views.prevailing().spec();
+
+    let (before, spec) = (views.prevailing().spec(), views.changed(change)?);
     if !which.plan {
-        // One cloud that stays frozen blocks a `strict` role.
-        put_everywhere(&client, &spec, &asked, !spec.frozen).await?;
+        control(&cluster, which, &spec, views.views.iter().any(|view| view.spec() != spec)).await?;
     }
     show(globals, which.plan, &before, &spec)
 }
@@ -146,6 +145,8 @@ pub async fn handover(globals: &Globals, command: &Handover) -> Result<(), Failu
     let then = report.preferred.as_ref();
     if let Some(was) = handover.role.preferred.as_ref().filter(|was| Some(*was) != then) {
         tercet::tell!("{to} is now the preferred holder, because {was} would otherwise take {name} back");
+        let spec = Spec { preferred: then.cloned(), ..handover.role.clone() };
+        control(&Cluster::of(globals)?, &command.which, &spec, false).await?;
     }
     for (cloud, now, error) in report.not_restored {
         let prefer = Command::new("tercet role prefer").arg(name);

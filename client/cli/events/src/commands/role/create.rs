@@ -1,13 +1,13 @@
 //! `tercet role create`.
 
-use super::{Views, Which, put_everywhere};
+use super::{Views, Which, control};
 use clap::Args;
 use serde_json::json;
 use std::time::Duration;
 use tercet::objects::Author;
+use tercet_cli_apply::declared::Cluster;
 use tercet_cli_apply::declared::kinds::ROLE;
 use tercet_cli_apply::declared::one::put;
-use tercet_cli_apply::declared::{AccountArgs, Cluster};
 use tercet_cli_kit::exit::{Failure, REFUSED};
 use tercet_cli_kit::output;
 use tercet_cli_kit::session::{Globals, parse_duration};
@@ -41,8 +41,6 @@ pub struct Create {
     preferred: Option<HolderId>,
     #[command(flatten)]
     which: Which,
-    #[command(flatten)]
-    account: AccountArgs,
 }
 
 /// The default lease duration of a new role.
@@ -58,7 +56,7 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
     };
     let mut spec = Spec {
         tenant: command.which.tenant.tenant(context)?,
-        lease: command.which.name,
+        lease: command.which.name.clone(),
         scope,
         duration_ms: u32::try_from(command.lease.unwrap_or(LEASE).as_millis()).unwrap_or(u32::MAX),
         preferred: command.preferred.clone(),
@@ -95,12 +93,11 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
     }
     let clouds: Vec<&CloudId> = client.clouds().iter().map(|cloud| &cloud.name).collect();
     if !command.which.plan {
-        let author = cluster.declarer(&command.account).await?;
+        let author = cluster.declarer(&command.which.account).await?;
         declare(&cluster, &author, &spec, asked.why.as_deref().unwrap_or_default()).await?;
 
-        // The preferred holder is a runtime setting and is not declared, so it is sent to each cloud.
         if command.preferred.is_some() {
-            put_everywhere(client, &spec, &asked, false).await?;
+            control(&cluster, &command.which, &spec, true).await?;
         }
     }
     if globals.is_json() {

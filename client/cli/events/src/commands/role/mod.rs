@@ -12,13 +12,15 @@ pub mod verify;
 pub use run::default_candidate;
 
 use clap::{Args, Subcommand};
-use tercet::Client;
+use serde_json::json;
 use tercet::leases::Views;
-use tercet_cli_kit::everywhere;
+use tercet::plan::Edit;
+use tercet_cli_apply::declared::{AccountArgs, Cluster};
 use tercet_cli_kit::exit::Failure;
 use tercet_cli_kit::session::{Globals, TenantArgs};
-use tercet_core::ids::{CloudId, LeaseId};
-use tercet_core::leases::{Asked, Scope, Spec};
+use tercet_core::declared::{Declared, ObjectId};
+use tercet_core::ids::LeaseId;
+use tercet_core::leases::{Asked, ControlSpec, Spec};
 use tercet_core::quote;
 
 /// Leader election: create, acquire and hand over roles
@@ -84,6 +86,8 @@ struct Which {
     #[command(flatten)]
     asked: AskedArgs,
     #[command(flatten)]
+    account: AccountArgs,
+    #[command(flatten)]
     tenant: TenantArgs,
 }
 
@@ -108,7 +112,7 @@ fn complain(views: &Views) {
         tercet::tell!("cloud {cloud}: {error}");
     }
 
-    // A cloud that missed a thaw would bar the next holder once a second cloud is lost.
+    // A request to one cloud can freeze the role there, which would bar the next holder once a second cloud is lost.
     let frozen = Vec::from_iter(views.views.iter().filter(|view| view.frozen).map(|view| view.cloud.as_str()));
     if let Some(view) = views.views.iter().find(|view| !view.frozen).filter(|_| !frozen.is_empty()) {
         let [thaw, freeze] = ["tercet role thaw", "tercet role freeze"]
@@ -123,15 +127,16 @@ fn warn_if_unconfirmed(globals: &Globals, views: &Views, clouds: usize) {
     }
 }
 
-/// Sends a role's settings to every cloud. A quorum must accept them, and the only voter of a role of scope `cloud`. With `to_grant`,
-/// so must every cloud that a grant needs, which is all of them for a `strict` role.
-async fn put_everywhere(client: &Client, spec: &Spec, asked: &Asked, to_grant: bool) -> Result<(), Failure> {
-    let told = everywhere::tell(client, async |cloud| client.only(cloud).put_lease(spec, asked).await).await;
-    told.complain();
-    let is_needed = |cloud: &CloudId| match &spec.scope {
-        Scope::Cloud(only) => only == cloud,
-        Scope::Strict => to_grant,
-        Scope::Global => false,
+/// Writes a role's freeze and preferred holder to the register. With `is_forced`, it writes them even if the register has them, which
+/// overrides what a handover or a request to one cloud has left there.
+async fn control(cluster: &Cluster<'_>, which: &Which, spec: &Spec, is_forced: bool) -> Result<(), Failure> {
+    let id = ObjectId::new(ControlSpec::KIND, format!("{}/{}", spec.tenant, spec.lease));
+    let wanted = json!(ControlSpec { frozen: spec.frozen, preferred: spec.preferred.clone() }).as_object().cloned();
+    let steps = async || {
+        let edit = Edit::new(id.clone(), cluster.object(&id).await?, wanted.clone());
+        Ok(Vec::from_iter((is_forced || edit.changes()).then(|| edit.into())))
     };
-    told.needing(is_needed).sum_up()
+
+    let why = which.asked.asked(None)?.why.unwrap_or_default();
+    cluster.make(&cluster.declarer(&which.account).await?, &why, &id, steps).await.map(drop)
 }

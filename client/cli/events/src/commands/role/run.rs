@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use tercet::client::Patience;
 use tercet::leases::{Candidate, Held, RoleState, Waiting, boottime, candidate_name};
 use tercet::periods::{Period, Step, persist};
-use tercet::supervised::{KILLED, Kept};
+use tercet::supervised::Kept;
 use tercet::{Client, Error};
 use tercet_cli_apply::declared::AccountArgs;
 use tercet_cli_kit::exit::{Failure, NOT_LEADER, OTHER, REFUSED, TIMED_OUT, WAITING};
@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 
 /// How long one call to a cloud may take.
 const CALL: Duration = Duration::from_secs(15);
-/// How long after a periodic job has ended a signal still counts as its cause.
+/// How long after a command has ended a signal still counts as its cause.
 const SIGNAL_DELAY: Duration = Duration::from_millis(100);
 /// A periodic job with a shorter lease gets a warning.
 const MIN_JOB_LEASE: Duration = Duration::from_secs(30);
@@ -41,13 +41,13 @@ when a quarter of the lease is left, and SIGKILL when it expires. The candidate 
 code 1 if --once is given. When the command exits by itself, the role is released and the exit code is passed on. The command \
 inherits standard input, unless that is a terminal.
 
-On SIGTERM, the command gets SIGTERM and keeps the role until it exits, and its exit code is passed on. After --grace, or at \
-Ctrl-C during that time, it is killed. A candidate that is still waiting exits with 143 if --once is given, and otherwise with 0.
+On SIGTERM, the command gets SIGTERM and keeps the role until it exits. After --grace, or at \
+Ctrl-C during that time, it is killed. After any signal the exit code is 128 plus its number, also for a candidate that still waits.
 
 With --once-per, the same crontab line on several machines runs the command once per period. TERCET_PERIOD has the period's \
 start, in UTC. Exit code 0 of the command marks it as done in the value periods/NAME, and the other candidates then exit with \
 0. If the command fails, is stopped by a signal, or its machine dies, the next candidate runs it again, and if none succeeds, the \
-clouds raise an alert. `tercet role show` has the last result.
+clouds raise an alert. The exit code is 3 if another command, or another --once-per or --zone, has done the current period. `tercet role show` has the last result.
 
 After --timeout, the exit code is 5 if another candidate holds the role, 4 if too few clouds vote, 7 if the role is new, and 3 \
 if it is frozen or forbidden. It is also 4 if too few clouds answer in the first 15 s, except with both --once-per and --timeout.
@@ -98,7 +98,7 @@ type Role<'a> = (&'a Client, &'a TenantId, &'a LeaseId);
 
 /// How a tenure ended.
 enum Ended {
-    /// The command's exit code, also after a stop.
+    /// The command's exit code, or that of a stop.
     Exited(i32),
     Lost,
 }
@@ -122,7 +122,14 @@ pub async fn run(globals: &Globals, command: Run) -> Result<(), Failure> {
         Some(length) => {
             let (author, schedule) = (command.account.author(&context)?, Schedule { length, zone: command.zone });
             let schedule = Box::new(move |time| schedule.period_at(time));
-            Some(Period::current(&client, author, (&tenant, &name), &holder, schedule, command.alert_after))
+            Some(Period::current(
+                &client,
+                author,
+                (&tenant, &name),
+                (&holder, &command.command),
+                schedule,
+                command.alert_after,
+            ))
         }
         None => None,
     };
@@ -135,12 +142,12 @@ pub async fn run(globals: &Globals, command: Run) -> Result<(), Failure> {
     // The candidate is created only once, because the clouds may not answer yet after an outage.
     let candidate = tokio::select! {
         candidate = persist(outage, create) => candidate?,
-        signal = &mut stop => return command.stop_waiting(signal),
+        signal = &mut stop => return Err(never_ran(signal)),
     };
     if let Some(period) = &period {
         tokio::select! {
             is_done = period.is_done(outage.saturating_sub(begun.elapsed())) => if is_done? { return Ok(()) },
-            signal = &mut stop => return command.stop_waiting(signal),
+            signal = &mut stop => return Err(never_ran(signal)),
         }
     }
     let role = (&*client, &tenant, &name);
@@ -154,7 +161,7 @@ pub async fn run(globals: &Globals, command: Run) -> Result<(), Failure> {
             signal = &mut stop => {
                 // Withdraw before exiting, because votes for this candidate would block other candidates.
                 candidate.withdraw().await;
-                return command.stop_waiting(signal);
+                return Err(never_ran(signal));
             }
             acquired = persist(outage.saturating_sub(since.elapsed()), acquire) => acquired,
             refusal = tell(&candidate, role, &thaw, period.is_some()) => return Err(refusal),
@@ -193,11 +200,6 @@ pub async fn run(globals: &Globals, command: Run) -> Result<(), Failure> {
 impl Run {
     fn is_once(&self) -> bool {
         self.once || self.once_per.is_some()
-    }
-
-    /// A service's standby has nothing left undone when it is stopped, but a job has.
-    fn stop_waiting(&self, signal: Signal) -> Result<(), Failure> {
-        if self.is_once() { Err(never_ran(signal)) } else { Ok(()) }
     }
 }
 
@@ -295,26 +297,26 @@ async fn hold(
             // The keeper also kills the command if a renewal reaches it too late.
             code = kept.exited() => return Ok(match code {
                 // At a shutdown, the command gets its own signal, and may end before this process sees one.
-                Some(0) if command.once_per.is_some() => Ended::Exited(timeout(SIGNAL_DELAY, stop).await.map_or(0, not_done)),
+                Some(0) => Ended::Exited(timeout(SIGNAL_DELAY, stop).await.map_or(0, stopped_by)),
                 code => code.map_or(Ended::Lost, Ended::Exited),
             }),
-            signal = &mut stop => return Ok(Ended::Exited(match finish(kept, held, command.grace.grace).await {
-                0 if command.once_per.is_some() => not_done(signal),
-                code => code,
-            })),
+            signal = &mut stop => {
+                finish(kept, held, command.grace.grace).await;
+                return Ok(Ended::Exited(stopped_by(signal)));
+            }
             () = sleep(lease / 8) => kept.allow(held.left()).await,
         }
     }
 }
 
-/// The exit code of a periodic job that was stopped and then exited with 0. Many programs do that with their work unfinished.
-fn not_done(signal: Signal) -> i32 {
-    tercet::tell!("the command was stopped by {signal}, so the period is not done");
+/// The exit code after a stop. It is never the command's, because many programs exit with 0 with their work unfinished.
+fn stopped_by(signal: Signal) -> i32 {
+    tercet::tell!("the command was stopped by {signal}, so it does not count as done");
     128 + signal as i32
 }
 
-/// Sends SIGTERM, and lets the command run until the lease or the grace period ends. Returns its exit code.
-async fn finish(mut kept: Kept, held: &Held, grace: Duration) -> i32 {
+/// Sends SIGTERM, and lets the command run until the lease or the grace period ends.
+async fn finish(mut kept: Kept, held: &Held, grace: Duration) {
     tercet::tell!("stopping: the command has {grace:?} to finish");
     let (deadline, mut interrupted) = (boottime() + grace, pin!(interrupted()));
     kept.terminate().await;
@@ -324,7 +326,7 @@ async fn finish(mut kept: Kept, held: &Held, grace: Duration) -> i32 {
         let is_over = tokio::select! {
             biased;
             code = kept.exited() => match code {
-                Some(code) => return code,
+                Some(_) => return,
                 None => true,
             },
             () = &mut interrupted => break "it was interrupted",
@@ -339,7 +341,6 @@ async fn finish(mut kept: Kept, held: &Held, grace: Duration) -> i32 {
     };
     kept.end(Duration::ZERO).await;
     tercet::tell!("the command is killed: {why}");
-    KILLED
 }
 
 /// Returns the host name, converted into a valid holder id.
