@@ -66,7 +66,7 @@ pub use base::{clock, duration, files, loopback, terminal};
 #[doc(hidden)]
 pub use billing::what_if;
 #[doc(hidden)]
-pub use billing::{metering::import_source, pricing};
+pub use billing::{metering::import_source, metering::read_usage, pricing};
 #[doc(hidden)]
 pub use cluster::{backups, members::NextStep, status};
 #[doc(hidden)]

@@ -16,8 +16,8 @@ use serde_json::json;
 use std::collections::HashMap;
 use std::sync::Arc;
 use tercet::client::Patience;
-use tercet::{Agreed, Error, OneCloud, import_source};
-use tercet_core::billing::{METER, MeterSpec, customer_name};
+use tercet::{Error, OneCloud, import_source, read_usage};
+use tercet_core::billing::{MeterSpec, customer_name};
 use tercet_core::canonical::{self, Json};
 use tercet_core::cloudevents::SPEC_VERSION;
 use tercet_core::content::Content;
@@ -64,12 +64,8 @@ async fn report(
     Search(search): Search<SubmitSearch>,
     EventBody(body): EventBody,
 ) -> Result<Response, Failure> {
-    // Without a quorum, or for an account that may not read meters, usage is accepted unchecked: one cloud's meters could refuse it.
-    let read = |cloud: OneCloud| async move { Ok(cloud.objects(Some(METER), false).await?.map(|it| it.objects)) };
-    let objects = cluster.client.with_patience(Patience::once(TURN)).quorum("the meters", read).await;
-    let objects = objects.map(Agreed::into_inner).unwrap_or_default();
-    let meters: Vec<(String, MeterSpec)> =
-        objects.into_iter().filter_map(|it| Some((it.name, serde_json::from_value(it.spec?).ok()?))).collect();
+    // Without a quorum, usage is accepted unchecked: one cloud's meters could refuse it.
+    let meters = cluster.client.with_patience(Patience::once(TURN)).unnamed_meters(&tenant).await.unwrap_or_default();
     let screen = |parsed| refuse_imported(&cluster, &tenant, parsed);
     submit_body(&cluster, &tenant, &search, &body, |text| parse(&tenant, &meters, text), screen).await
 }
@@ -153,11 +149,7 @@ fn parse(tenant: &TenantId, meters: &[(String, MeterSpec)], text: &str) -> Resul
     let counting: MeterSpec =
         serde_json::from_value(json!({ "tenant": tenant, "type": event_type })).map_err(Failure::invalid)?;
     counting.read(&event.content).map_err(|why| Failure::invalid(format!("this usage cannot be counted: {why}")))?;
-    for (name, meter) in meters {
-        meter
-            .read(&event.content)
-            .map_err(|why| Failure::invalid(format!("the meter {name} cannot read it: {why}")))?;
-    }
+    read_usage(meters, &event.content).map_err(Failure::invalid)?;
     Ok(event)
 }
 
@@ -176,5 +168,11 @@ mod tests {
             bad.as_object_mut().unwrap().remove(member);
             assert!(parse(&tenant, meters, &bad.to_string()).is_err(), "{member}");
         }
+
+        let optional =
+            serde_json::from_value(json!({ "type": "llm", "quantity": "cached", "optional": true })).unwrap();
+        let both = [("cached".to_owned(), optional), meters[0].clone()];
+        assert!(parse(&tenant, &both, &good.to_string()).is_ok());
+        assert!(parse(&tenant, &both[..1], &good.to_string()).is_err(), "no meter counts it");
     }
 }

@@ -5,11 +5,13 @@ use crate::connection::client::{Client, Patience};
 use crate::connection::error::Error;
 use crate::connection::http::Call;
 use crate::connection::one_cloud::{OneCloud, Reply};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tercet_api::audit_log::CutMade;
 use tercet_api::metering::{Allowance, MalformedEvents, Metering, UsageEvents, UsagePositions};
 use tercet_api::unverified::Unverified;
-use tercet_core::billing::Day;
+use tercet_core::billing::{Day, MeterSpec, Usage};
+use tercet_core::content::Content;
 use tercet_core::ids::TenantId;
 use tokio::time::{Instant, sleep};
 
@@ -26,6 +28,35 @@ const NO_METER: &str = "there is no meter to count usage; declare one with `terc
 pub fn import_source(event_type: &str, customer: &str) -> String {
     let plain = event_type.replace(|char: char| !char.is_alphanumeric() && !"._-".contains(char), "-");
     format!("/usage/{plain}/{customer}")
+}
+
+/// What each of the named meters reads from an event. It fails if the event would be accepted and never billed.
+pub fn read_usage<'a>(meters: &'a [(String, MeterSpec)], event: &Content) -> Result<Vec<(&'a String, Usage)>, String> {
+    let mut usages = Vec::new();
+    for (name, meter) in meters {
+        let usage = meter.read(event).map_err(|why| format!("the meter {name} cannot read it: {why}"))?;
+        usages.extend(usage.map(|usage| (name, usage)));
+    }
+
+    // Optional meters skip an event without their quantity, so a misnamed field would raise no alert.
+    let has_type = |meter: &MeterSpec| event.attributes.iter().any(|it| it.0 == "type" && it.1 == meter.event_type);
+    let skipping = meters.iter().filter(|(_, meter)| meter.tenant == event.tenant && has_type(meter));
+    let fields = Vec::from_iter(skipping.filter_map(|(_, meter)| meter.quantity.as_deref()));
+    if usages.is_empty() && !fields.is_empty() {
+        return Err(format!("no meter can count it: its data has none of the fields {}", fields.join(", ")));
+    }
+    Ok(usages)
+}
+
+#[doc(hidden)]
+impl Client {
+    /// A tenant's meters as its operators see them, each under the name of its quantity.
+    pub async fn unnamed_meters(&self, tenant: &TenantId) -> Result<Vec<(String, MeterSpec)>, Error> {
+        let page = self.quorum("the meters", |cloud| async move { cloud.usage_events(tenant, 0, 0).await }).await?;
+        let meters = page.into_inner().meters.into_iter().map(|it| ((it.event_type.clone(), it.quantity.clone()), it));
+        let distinct = BTreeMap::from_iter(meters).into_iter();
+        Ok(distinct.map(|((_, quantity), it)| (quantity.unwrap_or_else(|| "events".into()), it)).collect())
+    }
 }
 
 #[doc(hidden)]

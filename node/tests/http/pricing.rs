@@ -142,3 +142,21 @@ async fn no_account_of_a_tenant_reads_a_proposal_a_cost_or_a_margin() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_rise_is_proposed_on_top_of_a_scheduled_one_that_restores_the_margin() {
+    let clouds = declared().await;
+    report(&clouds, "1", "2021-03-04T05:06:07Z").await;
+    snapshot(&clouds, 1).await;
+
+    for (from, price, margin, proposes) in
+        [("2997", "0.5", "0.0877", true), ("2998", "1.2", "0.2398", true), ("2999", "2", "0.5438", false)]
+    {
+        clouds
+            .declare("price", from, json!({ "meter": "tokens", "price": price, "from": format!("{from}-01-01") }))
+            .await;
+        let assessed = acme(&clouds, "aws-1").await;
+        assert_eq!(assessed["usage"]["outcome"]["margin"], margin);
+        assert_eq!(assessed["proposals"][0].is_object(), proposes, "{assessed}");
+    }
+}

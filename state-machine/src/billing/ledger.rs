@@ -160,3 +160,8 @@ fn key(month: Month, customer: &str, revision: u32) -> Vec<u8> {
     let first = [&month.0.to_be_bytes(), customer.as_bytes()].concat();
     if revision == 0 { first } else { [&first[..], &[0], &revision.to_be_bytes()].concat() }
 }
+
+/// The first month that has closed.
+pub fn first_closed(records: &dyn Records) -> Result<Option<Month>, Fatal> {
+    Ok(Ledger::read(records)?.closing_cuts().next().map(|(month, _)| month))
+}

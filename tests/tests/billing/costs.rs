@@ -64,7 +64,7 @@ fn bills_count_once_and_stand_beside_the_cost_of_usage() {
     assert_eq!(cli.json(&litellm)["objects"].as_array().unwrap().len(), 2, "gpt-4o has these costs already");
     assert_eq!(cli.json(&litellm)["objects"], json!([]));
     let usage = "date,customer,model,ContextTokens,GeneratedTokens\n2023-11-16,code,new/model:1,1000,10\n";
-    cli.run(&["usage", "import", &write(&cluster, "usage.csv", usage)]).ok();
+    cli.run(&["usage", "import", "--yes", &write(&cluster, "usage.csv", usage)]).ok();
     let usage = &cli.json(&["cost", "show", "--month", "2023-11"])["usage"];
     assert_eq!((&usage[0]["provider"], &usage[0]["cost"]), (&json!("other"), &json!("0.000315")), "{usage}");
 
@@ -79,7 +79,7 @@ fn bills_count_once_and_stand_beside_the_cost_of_usage() {
     // She cannot read the meters, and still imports her tenant's usage.
     let more =
         write(&cluster, "more.csv", "date,customer,model,ContextTokens,GeneratedTokens\n2023-10-01,code,m,1,1\n");
-    let imported = ann.json(&["usage", "import", &more, "--type", "llm.request"]);
+    let imported = ann.json(&["usage", "import", "--yes", &more, "--type", "llm.request"]);
     assert!(imported["new"] == 1 && imported["cut"].is_u64(), "{imported}");
     for asked in [&["cost", "show", "--month", "2023-11"][..], &["get", "bill"]] {
         let seen = ann.run(&[asked, &["-o", "json"]].concat()).text();

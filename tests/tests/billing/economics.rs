@@ -115,7 +115,7 @@ fn a_cluster_gives_the_same_answer_as_files_and_takes_the_suggested_changes() {
             events += &format!("{event}\n");
         }
     }
-    cli.run(&["usage", "import", &write(&scratch, "usage.ndjson", &events)]).ok();
+    cli.run(&["usage", "import", "--yes", &write(&scratch, "usage.ndjson", &events)]).ok();
 
     let changes = scratch.join("changes.toml").to_str().unwrap().to_owned();
     let mut question = vec!["--month", "2023-11", "--scenario", "bad-quarter"];
@@ -189,7 +189,7 @@ fn real_traces_give_the_expected_figures_under_every_scenario() {
     let cli = cluster.cli();
     for (customer, model) in [("code", "model=gpt-4o"), ("conv", "model=gpt-4o-mini")] {
         let file = folder.join(format!("usage-{customer}.csv"));
-        let import = ["usage", "import", file.to_str().unwrap(), "--customer", customer];
+        let import = ["usage", "import", "--yes", file.to_str().unwrap(), "--customer", customer];
         cli.run(&[&import[..], &["--type", "llm.request", "--time", "TIMESTAMP", "--set", model]].concat()).ok();
     }
     for (scenario, options) in

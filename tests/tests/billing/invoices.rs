@@ -15,7 +15,7 @@ const LIMIT: Duration = Duration::from_secs(120);
 
 fn import(cluster: &Cluster, customer: &str, model: &str, row: &str) {
     let file = write(cluster, "usage.csv", format!("TIMESTAMP,ContextTokens,GeneratedTokens\n{row}\n"));
-    let (file, model) = (["usage", "import", &file, "--customer", customer], format!("model={model}"));
+    let (file, model) = (["usage", "import", "--yes", &file, "--customer", customer], format!("model={model}"));
     cluster.cli().run(&[&file[..], &["--type", "llm.request", "--time", "TIMESTAMP", "--set", &model]].concat()).ok();
 }
 
@@ -48,7 +48,7 @@ fn a_month_closes_and_its_customer_verifies_the_invoice_offline_without_seeing_a
     cli.run(&["apply", "-f", &write(&cluster, "acme.toml", customer)]).ok();
     let (own, other) = (viewer(&cluster, "shop"), viewer(&cluster, "bank"));
     import(&cluster, "acme", "gpt-4o", "2023-11-16 18:00:00,1000000,0");
-    import(&cluster, "acme", "unlisted", "2023-11-16 18:00:01,2000,0");
+    import(&cluster, "acme", "unlisted", "2023-11-16 18:01:01,2000,0");
     import(&cluster, "code", "gpt-4o", "2023-11-16 18:00:02,5000,0");
     wait_for_alert(&cluster, "usage.unpriced", true);
     let draft = cli.json(&["invoice", "show", "acme"]);
@@ -161,7 +161,7 @@ fn a_hidden_object_and_a_deleted_customer_are_not_called_undeclared() {
         "a deleted customer is charged only up to its last day: code",
         "usage stays unpriced until its customer is declared: typo",
     ];
-    assert_eq!(cli.json(&["usage", "import", &file])["warnings"], json!(expected));
+    assert_eq!(cli.json(&["usage", "import", "--yes", &file])["warnings"], json!(expected));
     assert_eq!(cli.json(&["invoice", "show", "code"])["total"], "3.25");
 }
 

@@ -1,6 +1,6 @@
 //! Imports that run at the same time report their overlap until a flag decides.
 
-use super::restated::{import, refusal, start, used};
+use super::restated::{advised, import, refusal, start, used};
 use super::write;
 use serde_json::json;
 use std::fs::File;
@@ -10,14 +10,9 @@ use std::time::Duration;
 use tercet_tests::wait::check;
 use tercet_tests::{Cluster, Output, eventually, programs};
 
-/// The flags that the report of a race advises.
-fn advised(said: &str) -> &str {
-    said.split_once("again with ").unwrap().1.split_once(';').unwrap().0
-}
-
 fn import_during(cluster: &Cluster, lines: &str, other: &str) -> Output {
     let (cli, file) = (cluster.cli(), write(cluster, "waiting.csv", lines.replace(' ', "\n")));
-    during(cluster, other, move |key| cli.run(&["usage", "import", &file, "--type", "u", "--tenant-key", key]))
+    during(cluster, other, move |key| cli.run(&["usage", "import", "--yes", &file, "--type", "u", "--tenant-key", key]))
 }
 
 /// Imports `other` after the import that `run` starts has compared its rows. That import waits for its key, which comes through a pipe.
@@ -43,12 +38,12 @@ fn of_two_versions_that_are_imported_at_once_the_later_fails_and_its_advice_corr
     let later = noon.replace("partial", "final").replace(",40", ",100").replace("12:00,4", "23:00,9");
     let said = import_during(&cluster, &later, noon).expect(3).stderr;
     assert!(said.contains("at the same time") && said.contains("imported before: n=40"), "{said}");
-    for (file, flags) in [(&*later, ""), (&later, "--skip-counted"), (noon, "--dry-run")] {
+    for (file, flags) in [(&*later, ""), (&later, "--skip-counted")] {
         assert!(refusal(&cluster, file, flags).contains("--replace"));
     }
     let flags = advised(&said);
     for replaced in [3, 0] {
-        assert_eq!(import(&cluster, &later, flags).ok().json()["replaced"], replaced);
+        assert_eq!(import(&cluster, &later, &flags).ok().json()["replaced"], replaced);
     }
     assert_eq!(["a", "b", "c"].map(|customer| used(&cluster, customer, "2024-03")), [180, 7, 12]);
     import(&cluster, &later, "").ok();
@@ -62,18 +57,19 @@ fn of_two_versions_that_are_imported_at_once_the_later_fails_and_its_advice_corr
 fn a_race_is_reported_until_a_flag_decides_also_if_rows_moved_or_have_ids() {
     let cluster = start();
     let noon = "customer,time,n a,2024-03-10T10:00,3 a,2024-03-10T12:00,4";
+    let said = import_during(&cluster, noon, &noon.replace("12:00,4", "23:00,9")).expect(3).stderr;
+    assert!(said.contains("n=9 at 2024-03-10T23:00"), "{said}");
+    import(&cluster, &format!("{noon} a,2024-03-10T23:00,0"), "--replace").ok();
+
     let with_ids = "customer,id,time,n b,p,2024-03-10T10:00,7";
-    for (customer, file, other) in
-        [("a", noon, &*noon.replace("12:00,4", "23:00,9")), ("b", with_ids, "customer,time,n b,2024-03-10T10:00,7")]
-    {
-        let said = import_during(&cluster, file, other).expect(3).stderr;
-        assert!(refusal(&cluster, file, "").contains(advised(&said)));
-        import(&cluster, file, advised(&said)).ok();
-        assert_eq!(used(&cluster, customer, "2024-03"), 7);
-    }
+    let said = import_during(&cluster, with_ids, "customer,time,n b,2024-03-10T10:00,7").expect(3).stderr;
+    assert_eq!(advised(&refusal(&cluster, with_ids, "")), advised(&said));
+    import(&cluster, with_ids, &advised(&said)).ok();
+    assert_eq!(["a", "b"].map(|customer| used(&cluster, customer, "2024-03")), [7, 7]);
+
     let (one, other) = ("customer,date,n c,2024-03-10,1", "customer,date,n c,2024-03-10,2");
     import_during(&cluster, one, other).expect(3);
-    for (file, flags, code) in [(other, "", 3), (one, "--count-again", 0), (one, "", 0), (other, "", 0)] {
+    for (file, flags, code) in [(one, "", 3), (one, "--count-again", 0), (one, "", 0), (other, "", 0)] {
         import(&cluster, file, flags).expect(code);
     }
     assert_eq!(used(&cluster, "c", "2024-03"), 3);
@@ -90,7 +86,7 @@ fn the_repeat_of_an_interrupted_import_finds_its_race() {
         ("customer,time,n\nc,2024-03-10T10:00,1", &["--type", "u"], "c,2024-03-10T11:00,2", 0),
     ] {
         let file = write(&cluster, "interrupted", text);
-        let arguments = [&["usage", "import", &file], flags].concat();
+        let arguments = [&["usage", "import", "--yes", &file], flags].concat();
         let mut command = Command::new(programs::tercet());
         // The report comes before the second comparison, and cannot be written.
         command.arg("--context").arg(cluster.data_dir().join("context.toml")).args(&arguments);
@@ -104,6 +100,4 @@ fn the_repeat_of_an_interrupted_import_finds_its_race() {
     }
     import(&cluster, "customer,date,n a,2024-03-10,100", "--replace").ok();
     assert_eq!(["a", "c"].map(|customer| used(&cluster, customer, "2024-03")), [100, 3]);
-    let mut files = std::fs::read_dir(cluster.data_dir()).unwrap().flatten();
-    assert!(!files.any(|file| file.file_name().to_string_lossy().starts_with("import-")));
 }

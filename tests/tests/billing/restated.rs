@@ -5,7 +5,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use tercet_tests::{Cluster, Output};
 
-const METERS: &str = "meter = [{ name = 'n', type = 'u', quantity = 'n' }, { name = 'calls', type = 'call' }]
+const METERS: &str = "meter = [{ name = 'n', tenant = 'default', type = 'u', quantity = 'n' }, { name = 'calls', tenant = 'default', type = 'call' }]
 price = [{ name = 'n', meter = 'n', price = 1, from = '2024-01-01' }]
 customer = [{ name = 'a' }, { name = 'b' }, { name = 'c' }]";
 
@@ -27,12 +27,18 @@ pub(super) fn start_with(meters: &str) -> Cluster {
 pub(super) fn import(cluster: &Cluster, lines: &str, flags: &str) -> Output {
     let file =
         write(cluster, &format!("{}.csv", fastrand::u64(..)), Vec::from_iter(lines.split_whitespace()).join("\n"));
-    let usual = ["usage", "import", &file, "--type", "u", "-o", "json"];
+    let usual = ["usage", "import", "--yes", &file, "--type", "u", "-o", "json"];
     cluster.cli().run(&Vec::from_iter(usual.into_iter().chain(flags.split_whitespace())))
 }
 
 pub(super) fn refusal(cluster: &Cluster, lines: &str, flags: &str) -> String {
     import(cluster, lines, flags).expect(3).stderr
+}
+
+/// The flags with which a refusal advises to take the earlier rows back.
+pub(super) fn advised(said: &str) -> String {
+    let (before, _) = said.split_once(" to take back the earlier rows").unwrap_or_else(|| panic!("{said}"));
+    before[before.rfind("--replace").unwrap()..].replace('\'', "")
 }
 
 fn warnings(cluster: &Cluster, lines: &str, flags: &str) -> String {
@@ -71,7 +77,7 @@ fn a_grown_row_stops_the_import_until_a_flag_replaces_or_adds() {
     assert!(refusal(&cluster, noon, "").contains("imported before: n=100"));
 
     let servers = ["x,7", "y,8", "x,9"].map(|row| format!("customer,date,server,n b,2024-03-10,{row}"));
-    for (file, flags) in servers.iter().zip(["", "--count-again", "--replace"]) {
+    for (file, flags) in servers.iter().zip(["", "--count-again", "--replace --count-again"]) {
         import(&cluster, file, flags).ok();
     }
     assert_eq!(used(&cluster, "b", "2024-03"), 17, "the other server's row stays");
@@ -83,13 +89,13 @@ fn another_zone_stops_the_import_and_replacing_moves_the_usage_to_its_month() {
     // Moved by an hour, one row of b becomes the other.
     let file = "customer,time,n a,2024-03-01T00:30,7 a,2024-03-31T12:00,9 b,2024-03-01T00:00,5 b,2024-03-01T01:00,5";
     import(&cluster, &format!("{file} c,2024-03-05T10:01,1 c,2024-03-05T10:02,2"), "").ok();
-    assert!(refusal(&cluster, file, "--zone Europe/Berlin").contains("4 of the rows overlap"));
+    assert!(refusal(&cluster, file, "--zone Europe/Berlin").contains("4 of the rows look like"));
     assert_eq!(import(&cluster, file, "--zone Europe/Berlin --skip-counted --dry-run").ok().json()["new"], 0);
     import(&cluster, file, "--zone Europe/Berlin --replace").ok();
     let months = |customer| ["2024-02", "2024-03"].map(|month| used(&cluster, customer, month));
     assert_eq!([months("a"), months("b")], [[7, 9], [5, 5]]);
     let grown = file.replace("01:00,5", "01:00,8");
-    assert!(refusal(&cluster, &grown, "--zone Europe/Berlin").contains("1 of the rows overlap"));
+    assert!(refusal(&cluster, &grown, "--zone Europe/Berlin").contains("1 of the earlier rows (n=5)"));
 
     for (rows, new) in [("c,2024-03-05T15:31,1 c,2024-03-05T15:32,2", 2), ("b,2024-03-01T09:00,5", 1)] {
         let report = import(&cluster, &format!("customer,time,n {rows}"), "--replace --dry-run").ok().json();
@@ -108,7 +114,7 @@ fn adjacent_files_keep_their_total_while_each_moves_to_another_zone() {
             Vec::from_iter(times.iter().zip(quantities).map(|(at, n)| format!("{customer},2024-03-{at}:00,x,{n}")));
         let files = Vec::from_iter(rows.chunks(2).map(|rows| format!("customer,time,model,n {}", rows.join(" "))));
         import(&cluster, &format!("customer,time,model,n {}", rows.join(" ")), "").ok();
-        assert!(refusal(&cluster, &files[0], "--zone=-01:00").contains("2 of the rows overlap"));
+        assert!(refusal(&cluster, &files[0], "--zone=-01:00").contains("2 of the rows look like"));
         // The first two rounds move each file onto the next one, and the third moves it away.
         for (zone, order) in [("-01:00", [0, 1, 2]), ("+01:00", [2, 1, 0]), ("UTC", [2, 1, 0])] {
             for file in order.into_iter().filter_map(|at| files.get(at)) {
@@ -128,10 +134,9 @@ fn adjacent_files_keep_their_total_while_each_moves_to_another_zone() {
 fn adjacent_files_of_an_earlier_release_move_only_once_their_zone_is_named() {
     let cluster = start();
     let events = json!([10, 11, 12, 13].map(|hour| old_row("a", &format!("2024-03-01T{hour}:00:00Z"))));
-    cluster.cli().run(&["usage", "import", &write(&cluster, "old.json", events.to_string())]).ok();
+    cluster.cli().run(&["usage", "import", "--yes", &write(&cluster, "old.json", events.to_string())]).ok();
     for hour in [10, 12] {
         let file = format!("customer,time,n a,2024-03-01T{hour}:00,5 a,2024-03-01T{}:00,5", hour + 1);
-        assert!(warnings(&cluster, &file, "--zone=-01:00 --replace --dry-run").contains("--was-zone"));
         for (flag, rows) in [("--was-zone UTC", 2), ("", 0)] {
             let report = import(&cluster, &file, &format!("--zone=-01:00 --replace {flag}")).ok().json();
             assert_eq!([&report["new"], &report["replaced"]], [rows; 2]);
@@ -141,7 +146,7 @@ fn adjacent_files_of_an_earlier_release_move_only_once_their_zone_is_named() {
 }
 
 #[test]
-fn removed_rows_get_a_warning_whose_flags_take_them_back() {
+fn removed_rows_stop_the_import_and_its_flags_take_them_back() {
     let cluster = start_with_models();
     for (customer, column) in [("a", "note"), ("b", "id")] {
         let rows =
@@ -149,22 +154,20 @@ fn removed_rows_get_a_warning_whose_flags_take_them_back() {
         let file = |count: usize| format!("customer,date,model,n,{column} {}", rows[..count].join(" "));
         import(&cluster, &file(5), "").ok();
         for (count, flag, total) in [(4, "--was 'model=y'", 14), (2, "--drop-missing", 11)] {
-            let report = import(&cluster, &file(count), "--replace").ok().json();
-            let flags = report["warnings"][0].as_str().unwrap().split_once("; ").unwrap().1;
-            assert!(flags.contains(flag), "{report}");
-            import(&cluster, &file(count), &flags.trim_end_matches("takes them back").replace('\'', "")).ok();
+            let said = refusal(&cluster, &file(count), "--replace");
+            assert!(said.contains(flag), "{said}");
+            import(&cluster, &file(count), &advised(&said)).ok();
             assert_eq!(used(&cluster, customer, "2024-03"), total);
         }
     }
 }
 
 #[test]
-fn a_repeat_warns_of_an_overlap_that_no_import_has_recorded() {
+fn a_repeat_passes_and_names_the_other_usage_of_its_period() {
     let cluster = start_with_models();
     for (customer, other) in [("a", "10:00,x,9"), ("b", "11:00,x,9"), ("c", "10:00,y,3")] {
         let (file, flag) = ("time,model,n 2024-03-10T10:00,x,3 2024-03-10T12:00,x,4", format!("--customer {customer}"));
         import(&cluster, file, &flag).ok();
-        // This leaves the same events as a race whose last import is killed.
         import(&cluster, &format!("time,model,n 2024-03-10T{other}"), &format!("{flag} --count-again")).ok();
         for skip in ["", "--skip-counted"] {
             let report = import(&cluster, file, &format!("{flag} {skip}")).ok().json();
@@ -197,19 +200,18 @@ fn midnight_with_an_id_is_not_made_a_date_by_a_dry_run_or_a_rejected_row() {
     import(&cluster, "customer,id,date,n a,h0,2024-03-10,3", "--dry-run").ok();
     import(&cluster, "customer,id,time,n a,h0,2024-03-10T00:00Z,3", "").ok();
     import(&cluster, "customer,id,date,n a,h0,2024-03-10,24", "").expect(3);
-    import(&cluster, "customer,time,n a,2024-03-10T10:00Z,10", "--replace").ok();
+    import(&cluster, "customer,time,n a,2024-03-10T10:00Z,10", "--replace --count-again").ok();
     assert_eq!(used(&cluster, "a", "2024-03"), 13);
 }
 
 #[test]
-fn hours_after_an_earlier_releases_date_with_an_id_get_a_warning_whose_advice_corrects_the_total() {
+fn hours_after_an_earlier_releases_date_with_an_id_stop_and_the_advice_corrects_the_total() {
     let (cluster, hours) = (start(), "customer,time,n a,2024-03-10T10:00Z,10 a,2024-03-10T11:00Z,14");
     let mut date = old_row("a", "2024-03-10T00:00:00Z");
     date["id"] = json!("d1");
-    cluster.cli().run(&["usage", "import", &write(&cluster, "old.json", date.to_string())]).ok();
+    cluster.cli().run(&["usage", "import", "--yes", &write(&cluster, "old.json", date.to_string())]).ok();
     assert_eq!(import(&cluster, "customer,id,date,n a,d1,2024-03-10,5", "").ok().json()["new"], 0);
-    assert!(warnings(&cluster, hours, "").contains("add a row of 0 at 00:00Z and pass --replace"));
-    import(&cluster, &format!("{hours} a,2024-03-10T00:00Z,0"), "--replace").ok();
+    import(&cluster, hours, &advised(&refusal(&cluster, hours, ""))).ok();
     assert_eq!(used(&cluster, "a", "2024-03"), 24);
 }
 
@@ -237,8 +239,14 @@ fn erased_rows_and_counted_events_are_not_replaced() {
     for flags in ["", "--replace"] {
         assert!(refusal(&cluster, "customer,date,n a,2024-03-10,100", flags).contains("may overlap erased usage"));
     }
-    let calls =
-        ["usage", "import", &write(&cluster, "calls.csv", "customer,time\nb,2024-03-10 10:00"), "--type", "call"];
+    let calls = [
+        "usage",
+        "import",
+        "--yes",
+        &write(&cluster, "calls.csv", "customer,time\nb,2024-03-10 10:00"),
+        "--type",
+        "call",
+    ];
     cluster.cli().run(&calls).ok();
     cluster.cli().run(&[&calls[..], &["--source", "/other"]].concat()).expect(3);
     let refused = cluster.cli().run(&[&calls[..], &["--zone", "CET", "--replace"]].concat()).expect(3);
@@ -246,12 +254,12 @@ fn erased_rows_and_counted_events_are_not_replaced() {
 }
 
 #[test]
-fn a_changed_dimension_is_added_with_a_warning_and_only_the_named_rows_are_replaced() {
+fn a_changed_dimension_stops_the_import_and_only_the_named_rows_are_replaced() {
     let cluster = start_with_models();
     let file = "customer,date,n a,2024-03-09,80 a,2024-03-10,40";
     import(&cluster, file, "--set model=old").ok();
     let other = "customer,date,n a,2024-03-09,1 a,2024-03-10,2";
-    assert!(warnings(&cluster, other, "--set model=other").contains("--was 'model=old' takes"));
+    assert!(refusal(&cluster, other, "--set model=other").contains("--was 'model=old' to take"));
     for (file, flags) in
         [(other, "--set model=other --count-again"), (other, "--set model=other"), (file, "--set model=old")]
     {
@@ -259,8 +267,8 @@ fn a_changed_dimension_is_added_with_a_warning_and_only_the_named_rows_are_repla
     }
     let grown = file.replace(",40", ",100");
     for flags in ["", "--replace", "--skip-counted", "--replace --was model=typo"] {
-        let said = warnings(&cluster, &grown, &format!("--set model=new --dry-run {flags}"));
-        assert!(said.contains("--was 'model=old' --was 'model=other' takes"), "{said}");
+        let said = refusal(&cluster, &grown, &format!("--set model=new --dry-run {flags}"));
+        assert!(said.contains("--was 'model=old' --was 'model=other' to take"), "{said}");
     }
     assert_eq!(import(&cluster, &grown, "--set model=new --count-again --dry-run").ok().json()["new"], 2);
     for replaced in [2, 0] {
@@ -275,7 +283,7 @@ fn a_changed_dimension_is_added_with_a_warning_and_only_the_named_rows_are_repla
     import(&cluster, &file("b,2024-03-09,x,5 b,2024-03-10,all,10"), "").ok();
     let (split, regrouped) = ("b,2024-03-10,x,6 b,2024-03-10,y,4", "b,2024-03-09,x,5 b,2024-03-10,x,30");
     for rows in [split, regrouped] {
-        assert!(warnings(&cluster, &file(rows), "--dry-run").contains("--was 'model=all'"));
+        assert!(refusal(&cluster, &file(rows), "--dry-run").contains("--was 'model=all'"));
     }
     import(&cluster, &file("b,2024-03-10,all,-10 b,2024-03-10,x,10"), "").ok();
     assert_eq!(used(&cluster, "b", "2024-03"), 15, "a correction needs no flag");
@@ -292,16 +300,15 @@ fn a_changed_source_stops_the_import_only_if_rows_repeat_with_and_without_ids() 
         assert!(said.contains(&format!("--replace --was '{was}'")), "{said}");
         import(&cluster, &file(100), &format!("{ids} --source /new --replace --was {was}")).ok();
         let (other, second) = (file(1).replace(",80", ",2"), format!("{ids} --source /second-{customer}"));
-        assert!(warnings(&cluster, &other, &second).contains("--was 'source=/new'"));
-        import(&cluster, &other, &format!("{second} --count-again")).ok();
+        import(&cluster, &other, &second).ok();
         assert_eq!(used(&cluster, customer, "2024-03"), 183);
     }
     for (n, source) in [(7, "/second-a"), (10, "/new")] {
         import(&cluster, &format!("customer,date,n a,2024-03-20,{n}"), &format!("--source {source}")).ok();
     }
     assert_eq!(used(&cluster, "a", "2024-03"), 200, "two sources need no flag");
-    // An equal count stops only a source that is not yet counted beside the other.
-    for (row, source, code) in [("21,0", "/third", 0), ("22,1", "/third", 3), ("23,1", "/second-a", 0)] {
+    // An equal count stops another source, unless it is 0.
+    for (row, source, code) in [("21,0", "/third", 0), ("22,1", "/third", 3), ("23,1", "/second-a", 3)] {
         let file = format!("customer,date,n a,2024-03-{row}");
         import(&cluster, &file, "--source /new").ok();
         import(&cluster, &file, &format!("--source {source}")).expect(code);
@@ -312,7 +319,7 @@ fn a_changed_source_stops_the_import_only_if_rows_repeat_with_and_without_ids() 
 fn a_later_version_that_lacks_rows_stops_the_import_and_other_usage_does_not() {
     let cluster = start_with(&METERS.replace(
         "quantity = 'n' }",
-        "quantity = 'n', optional = true }, { name = 'm', type = 'u', quantity = 'm', optional = true }",
+        "quantity = 'n', optional = true }, { name = 'm', tenant = 'default', type = 'u', quantity = 'm', optional = true }",
     ));
     let first = "customer,time,n a,2024-03-10T10:00,3 a,2024-03-10T12:00,4 b,2024-03-10T12:00,5";
     import(&cluster, first, "").ok();
@@ -322,15 +329,14 @@ fn a_later_version_that_lacks_rows_stops_the_import_and_other_usage_does_not() {
         "customer,time,n a,2024-03-10T13:00,6 a,2024-03-10T14:00,7",
         "customer,time,n a,2024-03-11T10:00,3 a,2024-03-11T12:00,4",
         "customer,time,m a,2024-03-10T10:00,6 a,2024-03-10T12:00,7",
-        "customer,id,time,n c,q,2024-03-10T09:00,6 c,r,2024-03-10T11:00,7",
+        "customer,id,time,n c,q,2024-03-10T11:00,6 c,r,2024-03-10T12:00,7",
     ] {
         assert_eq!(import(&cluster, file, "--dry-run").ok().json()["new"], 2, "{file}");
     }
     let moved = "customer,time,n a,2024-03-10T09:10,30 a,2024-03-10T12:10,40";
     for flags in ["", "--replace"] {
         assert!(refusal(&cluster, &first.replace("12:00,5", "23:00,9"), flags).contains("--replace --drop-missing to"));
-        let report = import(&cluster, moved, &format!("{flags} --dry-run")).ok().json();
-        assert_eq!([&report["new"], &report["replaced"]], [2, 0], "a file that repeats no row is other usage");
+        assert!(refusal(&cluster, moved, flags).contains("2 of the earlier rows (n=7)"));
     }
     import(&cluster, moved, "--replace --drop-missing").ok();
     assert_eq!(["a", "b"].map(|customer| used(&cluster, customer, "2024-03")), [70, 5]);
@@ -349,12 +355,12 @@ fn steady_usage_that_an_earlier_release_read_in_another_zone_moves_once_that_is_
     });
     cluster
         .cli()
-        .run(&["usage", "import", &write(&cluster, "old.json", json!(Vec::from_iter(events)).to_string())])
+        .run(&["usage", "import", "--yes", &write(&cluster, "old.json", json!(Vec::from_iter(events)).to_string())])
         .ok();
     for (day, new) in [(9, 0), (10, 24)] {
         assert_eq!(import(&cluster, &file("a", day, 5), "--zone +02:00 --dry-run").ok().json()["new"], new);
     }
-    assert!(refusal(&cluster, &file("b", 9, 6), "").contains("22 of the rows overlap"));
+    assert!(refusal(&cluster, &file("b", 9, 6), "").contains("22 of the earlier rows"));
     for (customer, n, total) in [("a", 5, 240), ("b", 6, 264)] {
         for flags in ["--replace --was-zone +02:00", ""] {
             import(&cluster, &file(customer, 9, n), flags).ok();
@@ -373,7 +379,7 @@ fn rows_that_an_earlier_release_read_in_another_zone_move_once_that_is_named() {
     });
     cluster
         .cli()
-        .run(&["usage", "import", &write(&cluster, "old.json", json!(Vec::from_iter(events)).to_string())])
+        .run(&["usage", "import", "--yes", &write(&cluster, "old.json", json!(Vec::from_iter(events)).to_string())])
         .ok();
     let file = "customer,time,n a,2024-03-09T04:00,5 b,2024-03-09T03:00,5 b,2024-03-09T04:00,8";
     assert_eq!(import(&cluster, file, "--replace --dry-run").ok().json()["replaced"], 0, "no zone is inferred");
@@ -434,7 +440,7 @@ fn times_that_were_corrected_in_the_file_replace_only_the_rows_that_they_collide
     };
     let (one, next) = ([1, 2, 5, 5], [5, 3, 4]);
     import(&cluster, &file(10, &[&one[..], &next].concat()), "").ok();
-    assert!(refusal(&cluster, &file(11, &one), "").contains("2 of the rows overlap"));
+    assert!(refusal(&cluster, &file(11, &one), "").contains("2 of the earlier rows"));
     assert_eq!(import(&cluster, &file(11, &one), "--replace --dry-run").ok().json()["replaced"], 2);
     // A row of 0 takes back the hour that is now empty.
     import(&cluster, &file(10, &[&[0][..], &one, &next].concat()), "--replace").ok();
@@ -442,15 +448,15 @@ fn times_that_were_corrected_in_the_file_replace_only_the_rows_that_they_collide
 }
 
 #[test]
-fn servers_that_are_counted_side_by_side_need_no_flag_on_later_days() {
+fn servers_that_are_counted_side_by_side_do_not_replace_each_other_on_later_days() {
     let cluster = start();
     for (row, flags) in [
         ("01,x,1", ""),
         ("01,y,2", "--count-again"),
         ("08,x,4", ""),
-        ("08,y,4", ""),
+        ("08,y,4", "--replace --count-again"),
         ("20,x,8", ""),
-        ("20,y,9", "--replace"),
+        ("20,y,9", "--replace --count-again"),
     ] {
         import(&cluster, &format!("customer,date,server,n a,2024-03-{row}"), flags).ok();
     }

@@ -12,7 +12,7 @@ const LIMIT: Duration = Duration::from_secs(180);
 
 fn import(cluster: &Cluster, folder: &Path, customer: &str, model: &str) -> Value {
     let (file, model) = (folder.join(format!("usage-{customer}.csv")), format!("model={model}"));
-    let file = ["usage", "import", file.to_str().unwrap(), "--customer", customer];
+    let file = ["usage", "import", "--yes", file.to_str().unwrap(), "--customer", customer];
     cluster.cli().json(&[&file[..], &["--type", "llm.request", "--time", "TIMESTAMP", "--set", &model]].concat())
 }
 

@@ -27,13 +27,17 @@ viele;18.11.2023 10:00;5
 
 fn import(cluster: &Cluster, contents: &str, flags: &[&str]) -> Output {
     let file = write(cluster, "usage.csv", contents);
-    let usual = ["usage", "import", &file, "--customer", "code", "--set", "model=gpt-4o", "-o", "json"];
+    let usual = ["usage", "import", "--yes", &file, "--customer", "code", "--set", "model=gpt-4o", "-o", "json"];
     cluster.cli().run(&[&usual[..], flags].concat())
 }
 
 fn counts(output: &Output) -> Value {
     let report = output.json();
     json!([report["new"], report["existing"], report["failed"]])
+}
+
+fn open_month(cluster: &Cluster) -> String {
+    cluster.cli().json(&["invoice", "show", "code"])["month"].as_str().unwrap().into()
 }
 
 fn revenue(cluster: &Cluster) -> Value {
@@ -67,11 +71,11 @@ fn each_row_counts_once_however_often_and_in_whatever_spelling_it_is_imported() 
     };
     let batch =
         write(&cluster, "batch.json", format!("{:#}", json!([event("a", "code".into()), event("b", Value::Null)])));
-    let imported = cluster.cli().run(&["usage", "import", &batch, "-o", "json"]).expect(3);
+    let imported = cluster.cli().run(&["usage", "import", "--yes", &batch, "-o", "json"]).expect(3);
     assert!(counts(&imported) == json!([1, 0, 1]) && imported.stderr.contains("no subject"), "{}", imported.stderr);
     let lines =
         write(&cluster, "lines.json", format!("{}\n{}\n", event("a", "code".into()), event("b", "code".into())));
-    assert_eq!(counts(&cluster.cli().run(&["usage", "import", &lines, "-o", "json"]).ok()), json!([1, 1, 0]));
+    assert_eq!(counts(&cluster.cli().run(&["usage", "import", "--yes", &lines, "-o", "json"]).ok()), json!([1, 1, 0]));
     let filling_a_gap = "request_id,time,ContextTokens,GeneratedTokens\na,2023-11-20 00:00,1000000,0\n";
     assert_eq!(counts(&import(&cluster, filling_a_gap, &[]).ok()), json!([0, 1, 0]));
     assert_eq!(revenue(&cluster), "13.13");
@@ -79,7 +83,7 @@ fn each_row_counts_once_however_often_and_in_whatever_spelling_it_is_imported() 
     let typo = write(&cluster, "typo.toml", "price = [{ name = 'gpt-4o-input', per = 1 }]");
     let plan = cluster.cli().run(&["apply", "-f", &typo, "--plan"]).ok().text();
     assert!(plan.contains("code, draft: 13.13 -> 13,000.13 USD"), "{plan}");
-    let recount = "meter = [{ name = 'again', type = 'llm.request', quantity = 'ContextTokens', recount = true }]";
+    let recount = "meter = [{ name = 'again', tenant = 'default', type = 'llm.request', quantity = 'ContextTokens', recount = true }]";
     let plan = cluster.cli().run(&["apply", "-f", &write(&cluster, "recount.toml", recount), "--plan"]).ok().text();
     assert!(plan.contains("the earlier events that meter again counts") && !plan.contains("no draft"), "{plan}");
 
@@ -170,17 +174,17 @@ fn changed_and_repeated_ids_get_the_same_result_before_and_after_an_erasure() {
             // The same usage has other IDs, which repeat.
             ("x,100000,1 x,100000,1 y,200000,2 y,200000,2 z,200000,2", 5, &[]),
         ] {
-            let output = import(&cluster, &file(rows), &["--skip-counted"]).expect(if rejected_lines.is_empty() {
-                0
-            } else {
-                3
-            });
+            let output = import(&cluster, &file(rows), &["--skip-counted", "--count-again"])
+                .expect(if rejected_lines.is_empty() { 0 } else { 3 });
             assert_eq!(counts(&output), json!([0, existing, rejected_lines.len()]), "{rows}");
             for line in rejected_lines {
                 assert!(output.stderr.contains(&format!("line {line}: its ID")), "{rows}: {}", output.stderr);
             }
         }
-        let output = cluster.cli().run(&["usage", "import", &events, "--skip-counted", "-o", "json"]).expect(3);
+        let output = cluster
+            .cli()
+            .run(&["usage", "import", "--yes", &events, "--skip-counted", "--count-again", "-o", "json"])
+            .expect(3);
         assert!(output.stderr.contains("line 2: its ID is in an earlier event"), "{}", output.stderr);
         assert_eq!((counts(&output), &revenue(&cluster)), (json!([0, 1, 1]), &billed));
     };
@@ -202,13 +206,15 @@ fn erased_usage_is_compared_by_all_the_meters_of_its_time() {
         import(&cluster, &file, &[&["--type", "u", "--skip-counted"], flags].concat())
     };
     declare(
-        "{ name = 'in', type = 'u', quantity = 'in' }, { name = 'out', type = 'u', quantity = 'out' },
-         { name = 'cached', type = 'u', quantity = 'cached', optional = true }",
+        "{ name = 'in', tenant = 'default', type = 'u', quantity = 'in' }, { name = 'out', tenant = 'default', type = 'u', quantity = 'out' },
+         { name = 'cached', tenant = 'default', type = 'u', quantity = 'cached', optional = true }",
     );
     assert_eq!(counts(&run("a,100,10,", &[])), json!([1, 0, 0]));
     cli.run(&["event", "erase", "a", "--source", "/usage/u/code"]).ok();
     for old in ["in", "out"] {
-        declare(&format!("{{ name = '{old}2', type = 'u', quantity = '{old}', replaces = '{old}' }}"));
+        declare(&format!(
+            "{{ name = '{old}2', tenant = 'default', type = 'u', quantity = '{old}', replaces = '{old}' }}"
+        ));
         cli.run(&["delete", "meter", old]).ok();
     }
     for (row, expected) in
@@ -227,16 +233,18 @@ fn a_misspelled_model_is_named_by_the_import_and_leaves_no_trace_once_it_is_canc
     assert_eq!(import(&cluster, USAGE, &[]).ok().json()["warnings"], json!([]));
     let misspelled = |tokens: i64, flags: &[&str]| {
         let rows = format!("date,customer,model,ContextTokens,GeneratedTokens\n2023-11-16,code,gpt4o,{tokens},0\n");
-        cli.json(&[&["usage", "import", &write(&cluster, "typo.csv", rows)][..], flags].concat())["warnings"].clone()
+        cli.json(&[&["usage", "import", "--yes", &write(&cluster, "typo.csv", rows)][..], flags].concat())["warnings"]
+            .clone()
     };
     for flags in [&["--count-again", "--dry-run"][..], &["--count-again"]] {
         let warnings = misspelled(700, flags).to_string();
         assert!(warnings.contains("no price matches input-tokens model=gpt4o on 2023-11-16;"), "{warnings}");
     }
+    let month = open_month(&cluster);
     let commands = [
         "invoice show code",
-        "invoice export code",
-        "invoice export code --format csv",
+        &format!("invoice export code --month {month}"),
+        &format!("invoice export code --month {month} --format csv"),
         "usage show code --month 2023-11",
         "economics simulate --month 2023-11 --penalty 5% --draws 0",
     ];
@@ -263,8 +271,12 @@ fn a_misspelled_model_is_named_by_the_import_and_leaves_no_trace_once_it_is_canc
 fn an_invoice_is_exported_as_a_page_as_csv_and_as_valid_focus() {
     let cluster = billing_cluster();
     import(&cluster, USAGE, &[]).ok();
-    let export =
-        |flags: &[&str]| cluster.cli().run(&[&["invoice", "export", "code", "--issuer", "Acme & Co"], flags].concat());
+    let (month, previous) = (open_month(&cluster), cluster.cli().run(&["invoice", "export", "code"]));
+    assert!(previous.code != 0 && previous.stdout.is_empty(), "no month has closed: {previous:?}");
+
+    let export = |flags: &[&str]| {
+        cluster.cli().run(&[&["invoice", "export", "code", "--month", &month, "--issuer", "Acme & Co"], flags].concat())
+    };
     let page = export(&[]).ok().text();
     assert!(["Draft invoice", "Acme &amp; Co", "1,000,000", "3.38 USD"].iter().all(|it| page.contains(it)), "{page}");
     let csv = export(&["--format", "csv"]).ok().text();

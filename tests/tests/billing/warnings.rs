@@ -33,27 +33,72 @@ fn corrections_of_an_unknown_customer_fail() {
 }
 
 #[test]
-fn superseding_usage_gets_a_warning_and_is_listed_on_the_draft() {
+fn usage_that_supersedes_counted_usage_is_refused_unless_it_is_negative() {
     let cluster = start();
     let cli = cluster.cli();
     import(&cluster, "customer,id,date,n a,wrong,2024-03-01,100", "").ok();
-    let event = json!({ "specversion": "1.0", "id": "right", "supersedesid": "wrong", "source": "/usage/u/a", "type": "u",
-                        "subject": "a", "time": "2024-03-01T00:00:00Z", "data": { "n": 10 } });
-    let file = write(&cluster, "right.json", event.to_string());
-    cli.run(&["event", "submit", "--id", "first", "--payload", "100"]).ok();
-    let plain = ["event", "submit", "--id", "plain", "--supersedes", "first", "--payload", "10"];
-    for command in [&["usage", "import", &file][..], &["event", "import", &file], &plain] {
-        assert!(cli.run(command).ok().stderr.contains("does not take it back"), "{command:?}");
+    let correction = |n: i32| {
+        let event = json!({ "specversion": "1.0", "id": "right", "supersedesid": "wrong", "source": "/usage/u/a", "type": "u",
+                            "subject": "a", "time": "2024-03-02T00:00:00Z", "data": { "n": n } });
+        write(&cluster, "right.json", event.to_string())
+    };
+    for command in [&["usage", "import", "--yes"][..], &["event", "import"]] {
+        let said = cli.run(&[command, &[&correction(10)]].concat()).expect(3).stderr;
+        assert!(said.contains("send the difference"), "{said}");
     }
-    assert!(cli.run(&["event", "get", "right", "--source", "/usage/u/a"]).ok().text().contains("wrong"));
-    let draft = cli.json(&["invoice", "show", "a"]);
-    assert_eq!([&draft["total"], &draft["superseding"][0]["supersedes"]], ["110", "wrong"]);
+
+    cli.run(&["usage", "import", &correction(-90)]).ok();
+    assert_eq!(cli.json(&["invoice", "show", "a"])["total"], "10");
+}
+
+#[test]
+fn nothing_is_billed_unasked_and_nothing_is_accepted_that_is_never_billed() {
+    let cluster = start();
+    let (cli, context) = (cluster.cli(), cluster.data_dir().join("gateway.toml"));
+    cli.run(&["account", "create", "gateway", "--right=default=operator", "--context-out", context.to_str().unwrap()])
+        .ok();
+
+    let history = write(&cluster, "old.csv", "customer,date,n\na,2024-03-01,5000");
+    let misnamed =
+        write(&cluster, "misnamed.csv", format!("customer,time,count\na,{},1", tercet::clock::now().to_rfc3339()));
+    for cli in [cluster.cli(), Cli::with_context(context.clone())] {
+        let import = |file| cli.run(&["usage", "import", file, "--type", "u"]);
+        assert!(import(&history).expect(3).stderr.contains("before the first invoiced month"));
+        assert!(import(&misnamed).expect(2).stderr.contains("--rename"));
+    }
+    assert_eq!(cli.json(&["invoice", "show", "a"])["total"], "0");
+    let today = write(&cluster, "today.csv", format!("customer,time,n\na,{},1", tercet::clock::now().to_rfc3339()));
+    assert_eq!(Cli::with_context(context).json(&["usage", "import", &today, "--type", "u"])["warnings"], json!([]));
+
+    for (text, code, said) in [
+        ("meter = [{ name = 'new', type = 'v' }]", 2, "missing field `tenant`"),
+        ("meter = [{ name = 'n', type = 'u' }]", 0, ""),
+        (
+            "customer = [{ name = 'a', included = { n = 9 }, terms = [{ from = '2999-01-01', monthly_fee = 199 }] }]",
+            0,
+            "",
+        ),
+        ("customer = [{ name = 'a', terms = [{ from = '2999-02-01', monthly_fee = 199 }] }]", 0, ""),
+        (
+            "customer = [{ name = 'a', terms = [{ from = '2999-03-01', tax = '19%' }] }]",
+            3,
+            "2999-02-01 loses its monthly_fee",
+        ),
+        (
+            "customer = [{ name = 'a', included = { n = 1 }, terms_from = '2024-01-01' }]",
+            3,
+            "was included when it was made",
+        ),
+    ] {
+        let output = cli.run(&["apply", "-f", &write(&cluster, "file.toml", text)]).expect(code);
+        assert!(output.stderr.contains(said), "{text}: {output:?}");
+    }
 }
 
 #[test]
 fn an_import_of_closed_months_says_what_it_adds_to_which_invoice() {
     let cluster = start_with(
-        "meter = [{ name = 'n', type = 'u', quantity = 'n' }]
+        "meter = [{ name = 'n', tenant = 'default', type = 'u', quantity = 'n' }]
          price = [{ name = 'n', meter = 'n', price = 2, from = '2024-01-01' }]
          customer = [{ name = 'a', tier = 'silver', included = { n = 10 } }]",
     );

@@ -18,7 +18,7 @@ use tercet_tests::{CLOUDS, Cli, Cluster, eventually, programs};
 const LIMIT: Duration = Duration::from_secs(120);
 const DAMAGED_BACKUPS: usize = 1_000;
 const OBJECTS: &str = r#"
-meter = [{ name = "tokens", type = "llm.request", quantity = "Tokens" }]
+meter = [{ name = "tokens", tenant = "default", type = "llm.request", quantity = "Tokens" }]
 price = [{ name = "tokens", meter = "tokens", per = 1000, price = "0.5", from = "2023-11-01" }]
 customer = [{ name = "acme", tier = "silver" }]
 queue = [{ name = "default/jobs", home = "gcp", guarantee = "at-least-once" }]
@@ -70,7 +70,19 @@ fn invoice(cli: &Cli, cloud: &str, month: &str, status: &str) -> Value {
 /// and the invoice's status.
 fn bill(cluster: &mut Cluster) -> (String, &'static str) {
     let (cli, usage) = (cluster.cli(), write(cluster, "usage.csv", "TIMESTAMP,Tokens\n2023-11-16 18:00:00,4000\n"));
-    cli.run(&["usage", "import", &usage, "--customer", "acme", "--type", "llm.request", "--time", "TIMESTAMP"]).ok();
+    cli.run(&[
+        "usage",
+        "import",
+        "--yes",
+        &usage,
+        "--customer",
+        "acme",
+        "--type",
+        "llm.request",
+        "--time",
+        "TIMESTAMP",
+    ])
+    .ok();
     let now = WallMillis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64);
     // Late usage goes to the oldest open month, which is the previous one during the first days of a month.
     let month = Month::open_at(now);

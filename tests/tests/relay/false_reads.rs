@@ -78,7 +78,7 @@ fn a_cloud_spoils_only_its_own_backup_and_one_that_fails_a_check_is_not_saved() 
 fn one_cloud_cannot_drop_imported_usage_by_calling_it_counted() {
     let cluster = Cluster::small();
     let [meter, rows] = ["meter.toml", "usage.csv"].map(|name| cluster.scratch().join(name).display().to_string());
-    std::fs::write(&meter, "meter = [{ name = 'm', type = 'u', quantity = 'n' }]").unwrap();
+    std::fs::write(&meter, "meter = [{ name = 'm', tenant = 'default', type = 'u', quantity = 'n' }]").unwrap();
     cluster.cli().run(&["apply", "-f", &meter]).ok();
     let Some(liar) = StandIn::start(&cluster, "aws-1") else { return };
     liar.tell("ids-taken");
@@ -95,7 +95,7 @@ fn one_cloud_cannot_drop_imported_usage_by_calling_it_counted() {
 fn one_cloud_switches_off_no_duplicate_check_and_changes_no_verdict_or_report() {
     let cluster = Cluster::small();
     let [terms, rows] = ["terms.toml", "usage.csv"].map(|name| cluster.scratch().join(name).display().to_string());
-    let objects = "meter = [{ name = 'm', type = 'u', quantity = 'n' }]\ncustomer = [{ name = 'c', tier = 'silver', concurrency = 1 }]";
+    let objects = "meter = [{ name = 'm', tenant = 'default', type = 'u', quantity = 'n' }]\ncustomer = [{ name = 'c', tier = 'silver', concurrency = 1 }]";
     std::fs::write(&terms, objects).unwrap();
     cluster.cli().run(&["apply", "-f", &terms]).ok();
     cluster.cli().run(&["account", "create", "clerk", "--right", "default=operator"]).ok();
@@ -108,7 +108,7 @@ fn one_cloud_switches_off_no_duplicate_check_and_changes_no_verdict_or_report() 
     let import = |cli: &Cli, id: &str| {
         let lines = String::from_iter((1..=5).map(|n| format!("{id}{n},2024-03-03T09:00:0{n}Z,{n}001\n")));
         std::fs::write(&rows, format!("id,time,n\n{lines}")).unwrap();
-        cli.run(&["usage", "import", &rows, "--type", "u", "--customer", "c"])
+        cli.run(&["usage", "import", "--yes", &rows, "--type", "u", "--customer", "c"])
     };
     import(&cluster.cli(), "a").ok();
 
@@ -131,7 +131,7 @@ fn one_cloud_cannot_pass_off_changed_rows_as_erased_usage() {
     let mut cluster = Cluster::small();
     let [meter, rows] = ["meter.toml", "usage.csv"].map(|name| cluster.scratch().join(name).display().to_string());
     let import = ["usage", "import", &rows, "--type", "u", "--customer", "c", "-o", "json"];
-    std::fs::write(&meter, "meter = [{ name = 'm', type = 'u', quantity = 'n' }]").unwrap();
+    std::fs::write(&meter, "meter = [{ name = 'm', tenant = 'default', type = 'u', quantity = 'n' }]").unwrap();
     std::fs::write(&rows, "id,time,n\na,2024-03-03,1\nb,2024-03-03,2\n").unwrap();
     cluster.cli().run(&["apply", "-f", &meter]).ok();
     cluster.cli().run(&import).ok();
@@ -156,17 +156,25 @@ fn a_role_is_frozen_with_two_clouds_and_keeps_their_settings() {
     let cluster = Cluster::small();
     cluster.cli().run(&["role", "create", "db"]).ok();
     cluster.cli().run(&["role", "create", "vault", "--scope", "strict"]).ok();
+    let is_everywhere = |role: &str, frozen: bool| {
+        eventually("all clouds have the change", LIMIT, || {
+            let shown = cluster.cli().json(&["role", "show", role]);
+            let has_it = |cloud: &Value| cloud["frozen"] == frozen && cloud["preferredHolder"].is_null();
+            check(shown["clouds"].as_array().unwrap().iter().all(has_it), || shown.to_string())
+        });
+    };
+
     // The stand-in refuses every write.
     let Some(liar) = StandIn::start(&cluster, "aws-1") else { return };
     liar.replace(r#""preferredHolder":null"#, r#""preferredHolder":"eve""#);
     for role in ["db", "vault"] {
-        let done = liar.cli.run(&["role", "freeze", role]).expect(0);
-        assert!(done.stderr.contains("cloud aws may lack the change"), "{}", done.stderr);
-        let shown = cluster.cli().json(&["role", "show", role]);
-        assert_eq!((&shown["frozen"], &shown["preferredHolder"]), (&json!(true), &Value::Null));
+        liar.cli.run(&["role", "freeze", role]).ok();
+        is_everywhere(role, true);
     }
-    liar.cli.run(&["role", "thaw", "db"]).ok();
-    assert_ne!(liar.cli.run(&["role", "thaw", "vault", "--timeout", "2s"]).code, 0, "a strict role needs all three");
+    for role in ["db", "vault"] {
+        liar.cli.run(&["role", "thaw", role]).ok();
+        is_everywhere(role, false);
+    }
 }
 
 #[test]

@@ -244,6 +244,7 @@ fn a_service_is_placed_only_on_the_available_devices(proxy: &Sidecar) {
     let config = json!({ "workload_type": "ai_inference", "compliance_requirements": [] });
     for (offered, config) in [
         (2, config.clone()),
+        (3, config.clone()),
         (3, json!({ "evidence": "verified" })),
         (3, json!({ "compliance_requirements": ["SOC2"] })),
     ] {
@@ -252,10 +253,11 @@ fn a_service_is_placed_only_on_the_available_devices(proxy: &Sidecar) {
     }
     proxy.get("objects/device/dev-1").refused("not_found", "");
 
-    let placed = provision("ai", "Gold", &devices, config.clone()).ok("quorum");
+    let declared = json!({ "workload_type": "ai_inference", "evidence": "declared" });
+    let placed = provision("ai", "Gold", &devices, declared.clone()).ok("quorum");
     assert_eq!(placed["allocated_devices"], json!(["Dev_1", "dev_2", "dev_3"]), "{placed}");
     assert_eq!((&placed["tier"], &placed["rests_on"]), (&json!("gold-declared"), &json!("declared")));
-    assert_eq!(provision("ai", "Gold", &devices, config.clone()).ok("quorum")["changes"], json!([]));
+    assert_eq!(provision("ai", "Gold", &devices, declared).ok("quorum")["changes"], json!([]));
     assert_eq!(provision("small", "bronze", &devices[2..], config).ok("quorum")["allocated_devices"], json!(["dev_3"]));
     let service = eventually("the cloud has the service", LIMIT, || {
         let reply = proxy.get("tenants/default/services/ai");
@@ -446,7 +448,11 @@ fn usage_counts_once_whether_the_proxy_or_a_file_brings_it_first() {
         std::fs::write(scratch.join(name), text).unwrap();
         cli.json(&[command, &[scratch.join(name).to_str().unwrap()]].concat())
     };
-    with_file(&["apply", "-f"], "meter.toml", "meter = [{ name = 'm', type = 'u', quantity = 'n' }]");
+    with_file(
+        &["apply", "-f"],
+        "meter.toml",
+        "meter = [{ name = 'm', tenant = 'default', type = 'u', quantity = 'n' }]",
+    );
     let proxy = Sidecar::on(&cli, &scratch.join("proxy.sock"), &[]);
     let live = |id: &str, time: &str| {
         let time = format!("2024-03-03T{time}Z");

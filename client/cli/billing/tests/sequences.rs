@@ -2,10 +2,11 @@
 //! library's unit test slow.
 
 use clap::{Args, FromArgMatches};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use tercet_cli_billing::commands::usage::import::history::History;
-use tercet_cli_billing::commands::usage::import::{Import, decision, open, overlap};
+use tercet_cli_billing::commands::usage::import::check::rule::{Moment, compare};
+use tercet_cli_billing::commands::usage::import::check::{decision, entry, file::File, history::History};
+use tercet_cli_billing::commands::usage::import::{Import, ids, open};
 use tercet_cli_billing::sheet::Input;
 use tercet_cli_kit::zone::Zone;
 use tercet_core::billing::{Day, MeterSpec, Quantity};
@@ -15,9 +16,9 @@ use tercet_core::time::WallMillis;
 
 const HEADER: &str = "customer,time,region,n";
 
-/// Each event with its day and quantity.
-#[derive(Default)]
-struct Log(BTreeMap<EventKey, (Day, Quantity, Content)>);
+/// Each event with its day and quantity, and the fingerprints of the files that were imported.
+#[derive(Default, Clone)]
+struct Log(BTreeMap<EventKey, (Day, Quantity, Content)>, BTreeSet<u128>);
 
 fn command(flags: &str) -> Import {
     let words = ["import", "f.csv"].into_iter().chain(flags.split_whitespace());
@@ -31,33 +32,32 @@ impl Log {
         let meters = [("calls".to_owned(), serde_json::from_value::<MeterSpec>(meter).unwrap())];
         let (tenant, input) = (&meters[0].1.tenant, Input::of(&command.file, lines.replace(' ', "\n").as_bytes()));
         let open = || open(command, &input, tenant, &meters, &Arc::default());
-        let mut history = History::new(command, tenant, &open).unwrap();
+        let mut history = History::new(command, File { tenant, open: &open }).unwrap();
         history.meters.push(meters[0].1.clone());
         // The adjacent days are where a wrong guess would take usage back.
-        let days = history.survey.days(if command.replace { overlap::DAY } else { 0 });
+        let days = history.survey.days(entry::DAY);
         let near = self.0.values().filter(|(day, ..)| days.values().any(|(first, last)| (first..=last).contains(&day)));
         near.for_each(|(.., event)| history.add(event.clone()));
-        let compare = |history: &mut History<'_>| {
-            let mut found = history.repeated_rows().unwrap();
-            let how = overlap::Comparison { replaces: command.replace, before: None, has_other_version: true };
-            history.find_collisions(how, &mut found).unwrap();
-            found
-        };
-        let mut found = compare(&mut history);
+
+        let moment = Moment::Before { is_known: self.1.contains(&history.survey.fingerprint) };
+        let mut found = compare(&history, moment).unwrap();
         if found.has_other_labels {
             history.events.clear();
             self.0.values().for_each(|(.., event)| history.add(event.clone()));
             history.find_side_by_side();
-            found = compare(&mut history);
+            found = compare(&history, moment).unwrap();
         }
-        let left_out = decision::left_out(command, &found).map_err(|failure| failure.message)?;
+        let left_out = decision::left_out(command, &found, true).map_err(|failure| failure.message)?;
+
         let mut sent = Vec::new();
-        for (_, reversal) in &found.restated.reversals {
+        for (_, reversal) in &found.reversals {
             found.reversed.add(&reversal.key);
             sent.push(reversal.clone());
         }
-        let send = |number, _, row: &Content, _| sent.extend((!left_out.contains(&number)).then(|| row.clone()));
-        overlap::each_row(open().unwrap().after(&found.reversed), tenant, send).unwrap();
+        let send =
+            |_, _, row: &Content, _| sent.extend((!left_out.contains(&ids::hash(&row.key))).then(|| row.clone()));
+        history.file.each_row(&found.reversed, send).unwrap();
+        self.1.insert(history.survey.fingerprint);
         for event in sent {
             let usage = meters[0].1.read(&event).unwrap().unwrap();
             self.0.entry(event.key.clone()).or_insert((usage.day, usage.quantity, event));
@@ -98,25 +98,21 @@ fn sum(rows: &[Row]) -> i128 {
 }
 
 #[test]
-fn a_month_that_is_cut_into_any_files_is_never_refused_and_adds_up() {
+fn a_month_that_is_cut_into_hours_and_days_is_never_refused_and_adds_up() {
     let first = std::env::var("PROPTEST_RNG_SEED").map_or(0, |seed| seed.parse::<u64>().unwrap());
     for (seed, (number, flags)) in (first..).zip([(3, ""), (3, "--replace"), (10, ""), (10, "--replace")]) {
         let (mut random, mut files) = (fastrand::Rng::with_seed(seed), Vec::<Vec<Row>>::new());
         for day in month(&mut random, number).chunk_by(|one, next| one.time[..10] == next.time[..10]) {
-            let (by_hour, by_region) = (random.u8(..4) == 0, random.bool());
+            let by_customer = random.bool();
+            let by_hour = seed.is_multiple_of(2) || random.u8(..4) == 0;
             let mut parts = BTreeMap::<_, Vec<_>>::new();
             for row in day {
                 parts
-                    .entry((by_hour.then_some(&row.time), by_region.then_some(row.region)))
+                    .entry((by_hour.then_some(&row.time), by_customer.then_some(row.customer)))
                     .or_default()
                     .push(row.clone());
             }
             files.extend(parts.into_values());
-        }
-        for at in 1..files.len() {
-            let late = Vec::from_iter(files[at - 1].extract_if(.., |_| random.u8(..20) == 0));
-            let later = random.usize(at..files.len().min(at + 3));
-            files[later].extend(late);
         }
         let (mut log, mut total, command) = (Log::default(), 0, command(flags));
         for (at, rows) in files.iter().enumerate() {
@@ -147,14 +143,14 @@ fn rows_collide_only_on_exact_evidence() {
     // Two rows of one day, the second one's flags, and the total without and with --replace.
     for (header, one, other, flags, totals) in [
         ("n", "T10:00Z,5", "T10:00Z,7", "", [None, Some(7)]),
-        ("n", "T10:00:07Z,5", "T10:00:07Z,7", "", [Some(12), None]),
+        ("n", "T10:00:07Z,5", "T10:00:07Z,7", "", [None; 2]),
         ("n", "T10:00:07Z,5", "T10:00:07Z,7", "--count-again", [Some(12); 2]),
         ("n", "T10:00:07Z,5", "T10:00:08Z,7", "", [Some(12); 2]),
         ("n", "T10:00:07Z,5", "T10:00:07Z,-2", "", [Some(3); 2]),
-        ("n", "T10:00:07Z,5", "T10:00:07Z,0", "", [Some(5), None]),
+        ("n", "T10:00:07Z,5", "T10:00:07Z,0", "", [None; 2]),
         ("n", ",-10", ",-15", "", [Some(-25), None]),
-        ("n,id", "T10:00:07Z,5,p", "T10:00:07Z,7,q", "", [Some(12); 2]),
-        ("n,status", "T23:59:59Z,5,draft", "T23:59:59Z,7,final", "", [Some(12), None]),
+        ("n,id", "T10:00:07Z,5,p", "T10:00:07Z,7,q", "", [None; 2]),
+        ("n,status", "T23:59:59Z,5,draft", "T23:59:59Z,7,final", "", [None; 2]),
         ("n", "T10:00Z,5", "T10:00Z,-2", "", [Some(3); 2]),
         ("n", "T10:00Z,5", "T10:00Z,7", "--source /other", [Some(12); 2]),
         ("n", ",5", "T10:00:07Z,7", "", [None, Some(7)]),
@@ -163,7 +159,10 @@ fn rows_collide_only_on_exact_evidence() {
         ("n", "T01:00Z,5", "T00:00Z,5", "", [Some(10); 2]),
         ("n", "T10:00,5", "T10:00,7", "--zone CET", [None, Some(7)]),
         ("n", "T10:00Z,5", "T10:00,7", "--zone CET", [Some(12); 2]),
-        ("n,id", "T10:00Z,5,p", "T10:00Z,7,q", "", [Some(12); 2]),
+        ("n,id", "T10:00Z,5,p", "T10:00Z,7,q", "", [None; 2]),
+        ("n,id", "T10:00Z,5,p", "T10:00Z,7,q", "--count-again", [Some(12); 2]),
+        ("n", "T10:00:59Z,5", "T10:00Z,7", "", [None; 2]),
+        ("n", "T10:01:00Z,5", "T10:00Z,7", "", [Some(12); 2]),
         ("n,id", "T10:00:07Z,5,p", "T10:00:07Z,5,q", "", [None; 2]),
         ("n,id", "T10:00:07Z,5,p", "T10:00:07Z,5,q", "--count-again", [Some(10); 2]),
         ("n,note", ",-5,outage", ",-5,goodwill", "", [None; 2]),
@@ -181,13 +180,16 @@ fn rows_collide_only_on_exact_evidence() {
 }
 
 #[test]
-fn another_source_may_share_a_count_by_chance() {
+fn another_source_stops_an_import_only_with_an_equal_row() {
     let file = |counts: [u8; 3]| {
         (10..).zip(counts).fold(HEADER.to_owned(), |file, (hour, n)| format!("{file} a,2026-03-10T{hour}:00Z,eu,{n}"))
     };
     for (counts, flags, total) in [
-        ([1, 3, 5], "", Some(16)),
-        ([1, 3, 5], "--replace", Some(16)),
+        ([2, 3, 5], "", Some(17)),
+        ([2, 3, 5], "--replace", Some(17)),
+        ([1, 3, 5], "", None),
+        ([1, 3, 5], "--replace", None),
+        ([1, 3, 5], "--count-again", Some(16)),
         ([1, 3, 5], "--replace --was source=/a", Some(9)),
         ([1, 2, 5], "", None),
     ] {
@@ -214,12 +216,15 @@ fn newer_zone_rules_neither_count_a_file_again_nor_move_the_next_one_onto_it() {
 }
 
 #[test]
-fn servers_that_are_counted_side_by_side_may_share_a_second_under_replace() {
+fn servers_that_are_counted_side_by_side_do_not_replace_each_other() {
     let file = |rows: &str| format!("customer,region,time,server,n{}", rows.replace(' ', " a,eu,2026-03-"));
     let mut log = Log::default();
     log.import(&file(" 01T10:00:07Z,one,1 01T10:00:07Z,two,2 09T10:00:07Z,one,4"), &command("")).unwrap();
 
-    assert_eq!(log.import(&file(" 09T10:00:07Z,two,8"), &command("--replace")), Ok(15));
+    for row in [" 09T10:00:07Z,two,4", " 09T10:00:07Z,two,8"] {
+        assert!(log.import(&file(row), &command("--replace")).is_err(), "{row}");
+    }
+    assert_eq!(log.import(&file(" 09T10:00:07Z,two,8"), &command("--replace --count-again")), Ok(15));
     assert!(log.import(&file(" 09T10:00:07Z,one,5"), &command("--replace")).is_err());
 }
 
@@ -229,13 +234,14 @@ fn one_row_replaces_several_of_another_column_only_with_a_flag() {
     for (first, second, flags, total) in [
         (" 101,100 102,300", " 101,120", "", None),
         (" 101,100 102,300", " 101,100", "", None),
-        (" 101,100 102,300", " 101,120", "--count-again", None),
+        (" 101,100 102,300", " 101,120", "--count-again", Some(420)),
         (" 101,100 102,300", " 101,120", "--drop-missing", Some(120)),
         (" 101,100 102,300", " 101,120 102,300", "", Some(420)),
         (" 101,100 102,300", " 101,120 102,310", "", Some(430)),
         (" 101,100 102,300 103,5", " 101,120 102,300", "", None),
         (" 101,100 101,300", " 101,120", "", Some(120)),
-        (" web,100 app,300", " web,120", "", Some(420)),
+        (" web,100 app,300", " web,120", "", None),
+        (" web,100 app,300", " web,120", "--count-again", Some(420)),
     ] {
         let mut log = Log::default();
         log.import(&file(first), &command("")).unwrap();
@@ -260,8 +266,8 @@ fn corrected_exports_of_two_sources_add_up_or_stop_for_a_flag() {
             };
             let case = format!("seed {seed}, day {day} of {source}");
 
-            // Counts are often equal, except on the first day: a new source that repeats another's counts is stopped.
-            let least = if (day, source) == (1, "app") { 50 } else { 1 };
+            // A row that equals one of the other source would stop the import.
+            let least = if source == "app" { 50 } else { 1 };
             let mut rows =
                 Vec::from_iter((0..random.usize(1..=3)).map(|project| (project, random.i128(least..least + 3))));
             rows.extend(random.bool().then(|| (9, -random.i128(100..110) * if source == "app" { 9 } else { 1 })));
@@ -287,6 +293,106 @@ fn corrected_exports_of_two_sources_add_up_or_stop_for_a_flag() {
             for flags in [flags, "--replace", ""] {
                 assert_eq!(import(&rows, flags), Ok(total), "{case} {flags}");
             }
+        }
+    }
+}
+
+#[test]
+fn counted_usage_is_recognised_in_any_shape_and_under_any_source() {
+    let file = |header: &str, rows: [&str; 2]| {
+        format!("customer,region,time,{header}") + &rows.map(|row| format!(" a,eu,2024-05-05{row}")).concat()
+    };
+    let shapes = [
+        file("n", ["T09:00:01.25,60", "T09:10:02.75,40"]),
+        file("n,id", ["T09:00:01.25,60,a", "T09:10:02.75,40,b"]),
+        file("n,id", ["T09:00:01.25,60,1", "T09:10:02.75,40,2"]),
+        file("n,remark", ["T09:00:01.25,60,x", "T09:10:02.75,40,y"]),
+        file("n", ["T09:00:01,60", "T09:10:03,40"]),
+        file("n", ["T09:00,60", "T09:10,40"]),
+        file("n", [",60", ",40"]),
+    ];
+    for (first, second) in shapes.iter().flat_map(|first| shapes.iter().map(move |second| (first, second))) {
+        let mut log = Log::default();
+        log.import(first, &command("")).unwrap();
+
+        for source in ["", "--source /other"] {
+            let total = |flags: &str| log.clone().import(second, &command(&format!("{source} {flags}"))).ok();
+            let is_same = first == second && (source.is_empty() || first.contains(",id"));
+            assert_eq!(
+                [total(""), total("--skip-counted")],
+                [is_same.then_some(100), Some(100)],
+                "{first}, then {second} {source}"
+            );
+        }
+    }
+}
+
+#[test]
+fn one_repeated_row_among_many_stops_an_import() {
+    let file = |ids: &str, minutes: std::ops::Range<u32>| {
+        let rows = minutes.map(|at| format!(" a,2024-05-05T10:{at:02}:07.5,eu,{},{ids}{at}", 1000 + at));
+        format!("{HEADER},id{}", String::from_iter(rows))
+    };
+    let mut log = Log::default();
+    log.import(&file("old", 20..21), &command("")).unwrap();
+
+    let said = log.import(&file("new", 0..50), &command("")).unwrap_err();
+    assert!(said.contains("line 22") && said.contains("old20") && said.contains("--skip-counted"), "{said}");
+}
+
+#[test]
+fn a_file_may_be_repeated_after_other_usage_was_added_to_its_period() {
+    let file = |rows: &str| HEADER.to_owned() + &rows.replace(' ', " a,2024-05-05,");
+    let mut log = Log::default();
+    log.import(&file(" eu,1 eu,2"), &command("")).unwrap();
+    log.import(&file(" us,4"), &command("--count-again")).unwrap();
+
+    for rows in [" eu,2 eu,1", " us,4"] {
+        assert_eq!(log.import(&file(rows), &command("")), Ok(7));
+    }
+    assert!(log.import(&file(" eu,1"), &command("")).is_err());
+}
+
+/// Each version of an export is edited at random, and keeps its period. The import counts that version, or stops and names flags with which it does.
+#[test]
+fn no_version_of_an_export_gives_a_wrong_total() {
+    let first = std::env::var("PROPTEST_RNG_SEED").map_or(0, |seed| seed.parse::<u64>().unwrap());
+    for seed in first..first + 300 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let (spelling, has_ids) = (random.usize(..3), random.bool());
+        let time =
+            |at: u8| [format!("{at:02}"), format!("05T{at:02}:00"), format!("05T10:{at:02}:07.5")][spelling].clone();
+        let row = |random: &mut fastrand::Rng| {
+            (random.u8(2..9), ["eu", "us"][random.usize(..2)], random.i128(1..5), random.u64(..))
+        };
+        let (mut log, mut rows) = (Log::default(), Vec::from_iter((0..5).map(|_| row(&mut random))));
+
+        for version in 0..5 {
+            let (at, other) = (random.usize(..rows.len()), row(&mut random));
+            match random.u8(..6) {
+                0 => rows.push(other),
+                1 => _ = rows.swap_remove(at),
+                2 => rows[at] = (other.0, rows[at].1, rows[at].2, other.3),
+                3 => rows[at] = (rows[at].0, other.1, rows[at].2, other.3),
+                4 => rows[at] = (rows[at].0, rows[at].1, other.2, other.3),
+                _ => rows.iter_mut().for_each(|it| it.3 = random.u64(..)),
+            }
+            random.shuffle(&mut rows);
+
+            // The first row makes each version another file than all earlier ones.
+            let ends = [(1, "eu", 10 + version, version as u64), (9, "us", 1, 9)];
+            let lines = ends
+                .iter()
+                .chain(&rows)
+                .map(|(at, region, n, id)| format!(" a,2024-05-{},{region},{n},{id}", time(*at)));
+            let (file, ids) =
+                (format!("{HEADER},id{}", String::from_iter(lines)), if has_ids { "" } else { "--ignore id" });
+            let total = ends.iter().chain(&rows).map(|it| it.2).sum::<i128>();
+
+            let mut import = |flags: &str| log.import(&file, &command(&format!("{ids} {flags}")));
+            let counted = import("").or_else(|_| import("--replace")).or_else(|_| import("--replace --drop-missing"));
+            assert_eq!(counted, Ok(total), "seed {seed}, version {version}: {file}");
+            assert_eq!(import(""), Ok(total), "seed {seed}, version {version} again: {file}");
         }
     }
 }

@@ -39,7 +39,9 @@ impl Client {
             QUEUE if edit.action() == Action::Create => self.revived_messages(edit).await,
             QUEUE => self.lost_messages(edit).await,
             SERVICE => Some(self.exposed_credentials(edit).await),
-            CUSTOMER => self.lost_charges(edit).await,
+            CUSTOMER => {
+                Some(Vec::from_iter(self.lost_charges(edit).await.into_iter().flatten().chain(repriced_month(edit))))
+            }
             _ => None,
         };
         let observed = observed.unwrap_or_default();
@@ -129,6 +131,16 @@ impl Client {
         };
         Some(dropped.into_iter().map(loss).collect())
     }
+}
+
+/// A downgrade that is dated in a month which has begun charges for usage that was included when it was made.
+fn repriced_month(edit: &Edit) -> Option<String> {
+    let (before, after): (CustomerSpec, CustomerSpec) = (typed(edit.held())?, typed(edit.after.clone())?);
+    let month = after.terms_from.filter(|from| Some(*from) != before.terms_from)?.month();
+
+    let lowers = kinds::lowers_included(edit.held().as_ref(), edit.after.as_ref());
+    (lowers && month <= Month::of(crate::clock::now()))
+        .then(|| format!("usage of {month} that was included when it was made is charged"))
 }
 
 /// The charges of `before` that `after` lacks. A charge is only corrected if one with its month and text, and an amount, remains.

@@ -28,6 +28,10 @@ pub struct Metering {
     /// The earliest month that is not closed.
     #[cfg_attr(feature = "schemas", schema(value_type = Option<String>))]
     pub open_month: Option<Month>,
+    /// The month in which invoicing began.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<String>))]
+    pub first_month: Option<Month>,
     /// Present while months are held after a restore: the first `month`, the hold's `cut`, and the time `since` which
     /// usage may be missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -1,7 +1,7 @@
 //! Closes months, a page of customers at a time. Objects are read as of the closing cut's register height, so every
 //! cloud writes the same invoices, regardless of when it does so and of its page boundaries.
 
-use super::{ACCOUNTS, Account, Invoice, Rater, account, billable, cancellation, held};
+use super::{ACCOUNTS, Account, Invoice, Rater, account, billable, cancellation, held, hours};
 use crate::audit::StoredCut;
 use crate::base::canonical::canonicalise;
 use crate::base::declared::ObjectId;
@@ -50,7 +50,8 @@ pub(crate) fn on_cut(tx: &mut Tx<'_>, cut: &StoredCut, at: &At) -> Result<Option
         let before = account(tx.records, &customer)?;
         let mut account = before.clone();
         let rater = Rater::under(rules, tx.records, &book, &customer)?;
-        let (invoice, rated) = rater.itemise(month, at.time, &mut account)?;
+        let (mut invoice, rated) = rater.itemise(month, at.time, &mut account)?;
+        invoice.lines.extend(hours::late_credits(&rater, &account.invoiced, month)?);
         let invoice = rater.finish(invoice, &account.invoiced, std::iter::empty())?;
         if mutant!(UnpricedUsageDropped) {
             account.unpriced.clear();

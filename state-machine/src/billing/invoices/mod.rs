@@ -21,6 +21,9 @@ pub(super) use held::note_correction;
 pub use reports::{at_future_terms, periods_since, usage};
 pub use sending::Tax;
 
+#[doc(hidden)]
+pub use hours::promised;
+
 use super::ledger;
 use super::pricing::Factors;
 use super::rating::{Allowances, History, Line, PriceBook, Rated, Terms, Unpriced, Used};
@@ -152,7 +155,11 @@ pub fn draft(records: &dyn Records, book: &PriceBook, customer: &str, month: Mon
     let itemise = |month| {
         let mut account = stored.clone();
         account.unpriced.retain(|_| month <= open);
-        Ok::<_, Fatal>(rater.itemise(month, progress.time, &mut account)?.0)
+        let mut invoice = rater.itemise(month, progress.time, &mut account)?.0;
+        if month <= open {
+            invoice.lines.extend(hours::late_credits(&rater, &account.invoiced, month)?);
+        }
+        Ok::<_, Fatal>(invoice)
     };
     let earlier = (open.0..month.min(Month::of(progress.time).next()).0).map(Month);
     rater.finish(itemise(month)?, &stored.invoiced, earlier.filter(|it| !stored.invoiced.contains(it)).map(itemise))
@@ -251,6 +258,7 @@ struct Rater<'a> {
     periods_from: Option<Month>,
     factors: Factors,
     has_corrections: bool,
+    has_late_credits: bool,
     priced_on: Option<Day>,
 }
 
@@ -271,6 +279,7 @@ impl<'a> Rater<'a> {
             periods_from,
             factors,
             has_corrections: rules >= CORRECTIONS_SINCE,
+            has_late_credits: rules >= crate::base::rules::SAFE_TERMS_SINCE,
             priced_on: None,
         })
     }

@@ -14,10 +14,11 @@ use crate::base::declared::ObjectId;
 use crate::base::records::{Fatal, Records};
 use crate::billing::economics::{MAX_SCENARIOS, SCENARIO, ScenarioSpec};
 use crate::billing::rating::{History, LineKind, PriceBook, Used, periods};
-use crate::billing::{CUSTOMER, CustomerSpec, Day, Month, NOW, PRICE};
+use crate::billing::{CUSTOMER, CustomerSpec, Day, Month, NOW, PRICE, PriceSpec};
 use crate::billing::{counters_at, invoices, months_with_usage, progress, spec_at, specs_at};
 use crate::domains::services::{Standard, TierDefinition, kind::TIER};
 use crate::register;
+use std::collections::BTreeMap;
 
 /// The days of usage that an automatic price change needs if the customer has a free monthly quantity or a fee. With
 /// fewer days, the free usage would make the margin look too low, and the fee too high.
@@ -31,6 +32,8 @@ pub struct Basis {
     scenarios: Vec<(String, ScenarioSpec)>,
     book: PriceBook,
     floor: Floor,
+    /// The last day after tomorrow on which a meter's list price changes.
+    scheduled: BTreeMap<String, Day>,
     months: Vec<Month>,
 }
 
@@ -69,13 +72,18 @@ impl Basis {
         if crate::billing::roots(records, snapshot.cut)?.is_none() || progress(records)?.is_clearing {
             return Ok(Err(Unavailable::NotCounted));
         }
-        let prices = specs_at(records, PRICE, None, usize::MAX, NOW)?.into_iter().map(|(_, spec)| spec);
+        let prices = specs_at::<PriceSpec>(records, PRICE, None, usize::MAX, NOW)?.into_iter().map(|(_, spec)| spec);
+        let mut later =
+            Vec::from_iter(prices.clone().filter(|it| it.price.is_some() && it.from > Day::of(snapshot.time).next()));
+        later.sort_by_key(|it| it.from);
+
         let last = Month::of(snapshot.time);
         Ok(Ok(Self {
             policy: PolicySpec::read(records)?,
             scenarios: specs_at(records, SCENARIO, None, MAX_SCENARIOS, NOW)?,
             book: PriceBook::read(records, NOW)?,
             floor: Floor::new(prices.collect(), Day::of(snapshot.time).next()),
+            scheduled: later.into_iter().map(|it| (it.meter, it.from)).collect(),
             months: months_with_usage(records)?.into_iter().filter(|month| *month <= last).collect(),
             snapshot,
         }))
@@ -94,9 +102,23 @@ impl Basis {
         let days = usage.iter().map(|used| used.day).min().zip(usage.iter().map(|used| used.day).max());
         let periods = periods(records, &self.book, name)?;
         let customer = self.with_terms(declared.clone(), &periods, self.day().max(today.next()), &usage);
-        let mut figures = self.figures(records, name, customer, factors.on(Day(u32::MAX)), &usage)?;
+        let rate_on = |day| self.figures(records, name, customer.clone(), factors.on(Day(u32::MAX)), &usage, day);
+        let (mut figures, mut notes) = (rate_on(self.day())?, Vec::new());
+
+        // A proposal comes on top of the scheduled prices. So they count as far as they bring the margin towards its bounds.
+        let mut is_settled = false;
+        if let Some(day) = usage.iter().filter_map(|used| self.scheduled.get(&used.meter).copied()).max() {
+            let later = rate_on(day)?;
+            if let Some((now, then)) = self.beyond_bounds(&figures).zip(self.beyond_bounds(&later))
+                && (now.signum() * then.signum() < 0 || then.abs() < now.abs())
+            {
+                notes.push(format!("the usage is rated at the prices that are scheduled for {day}"));
+                (figures, is_settled) = (later, now.signum() != then.signum());
+            }
+        }
+
         figures.floor_ppm = self.floor.factor_in(&self.book, &periods);
-        let mut it = Assessment { figures, days, proposals: Vec::new(), automatic: None, notes: Vec::new() };
+        let mut it = Assessment { figures, days, proposals: Vec::new(), automatic: None, notes };
         if days.is_none() {
             let number = self.snapshot.number;
             it.notes
@@ -107,6 +129,7 @@ impl Basis {
             it.notes.push(format!("some usage has no price or no cost on {}, so the margin is unreliable", self.day()));
         }
         match propose(&it.figures, &self.policy, &self.scenarios) {
+            _ if is_settled => it.notes.push("no proposal: the scheduled prices correct the margin".into()),
             Some(proposals) if !proposals.is_empty() => self.keep_open(records, name, proposals, &mut it)?,
             _ => it.notes.push(format!("no proposal: {}", self.why_none(&it.figures))),
         }
@@ -180,10 +203,11 @@ impl Basis {
         customer: CustomerSpec,
         factor_ppm: u32,
         usage: &[Used],
+        day: Day,
     ) -> Result<Figures, Fatal> {
         let custom = spec_at::<TierDefinition>(records, TIER, &customer.tier, NOW)?;
         let custom = custom.map(|tier| tier.p95_ms.unwrap_or(tier.like.tier().p95_ms));
-        let mut figures = Figures::new(&self.book, name, customer, factor_ppm, usage, self.day());
+        let mut figures = Figures::new(&self.book, name, customer, factor_ppm, usage, day);
         figures.target_ms = Standard::named(&figures.customer.tier).map(|tier| tier.tier().p95_ms).or(custom);
         // SLA credits are decided only after a month ends, so take service hours and credits from the last complete
         // month.
@@ -223,6 +247,12 @@ impl Basis {
             }
         }
         Ok(())
+    }
+
+    /// How far the margin is above its upper bound, or if negative below its lower one.
+    fn beyond_bounds(&self, figures: &Figures) -> Option<i64> {
+        let [low, high] = [self.policy.low_margin_ppm, self.policy.high_margin_ppm].map(i64::from);
+        figures.outcome()?.margin_ppm().map(|margin| margin.saturating_sub(margin.max(low).min(high)))
     }
 
     fn why_none(&self, figures: &Figures) -> String {

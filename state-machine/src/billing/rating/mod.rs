@@ -14,6 +14,7 @@ pub use fixed::fixed_lines;
 pub(super) use fixed::manual_line;
 pub(super) use history::{History, Span, spans};
 pub(super) use periods::{existence_and_periods, periods};
+pub(crate) use rate::credit;
 #[doc(hidden)]
 pub use rate::rate;
 pub(super) use rate::{Allowances, Terms, rate_on};

@@ -8,8 +8,8 @@ use super::book::PriceBook;
 use super::history::{History, Version, versions};
 use crate::base::declared::ObjectId;
 use crate::base::records::{Fatal, Records};
-use crate::base::rules::PERIODS_SINCE;
-use crate::billing::{CUSTOMER, CustomerSpec, Day};
+use crate::base::rules::{PERIODS_SINCE, SAFE_TERMS_SINCE};
+use crate::billing::{CUSTOMER, CustomerSpec, Day, Quantity};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Reads a customer's periods at the price book's height. Only the terms of each spec are set.
@@ -137,6 +137,8 @@ struct Change<'a> {
     spec: &'a CustomerSpec,
     /// Whether an administrator chose its day. Until that day, such a change is *scheduled*.
     is_dated: bool,
+    /// Whether it is an undated downgrade. Dating another term must not move it into an earlier month.
+    is_deferred: bool,
 }
 
 /// The changes that a customer's versions have made since it was last created.
@@ -155,8 +157,10 @@ impl<'a> Schedule<'a> {
         let spec = &creation.spec;
         let start = spec.terms_from.filter(|from| *from > creation.day).unwrap_or(creation.from);
         let first = |term| match term {
-            Term::Fee | Term::Included(_) => (term, [(start, Change { spec, is_dated: true })].into()),
-            _ => (term, [(creation.from, Change { spec, is_dated: false })].into()),
+            Term::Fee | Term::Included(_) => {
+                (term, [(start, Change { spec, is_dated: true, is_deferred: false })].into())
+            }
+            _ => (term, [(creation.from, Change { spec, is_dated: false, is_deferred: false })].into()),
         };
         Self { book, creation, changes: Term::all_of(book, spec).map(first).collect(), start, latest: start }
     }
@@ -175,20 +179,42 @@ impl<'a> Schedule<'a> {
         } else {
             // A change without a day does not start a contract early.
             let is_early = !is_dated && self.start > *from;
-            self.latest = if is_early { self.start } else { *from };
+            let is_safe = !is_dated && version.rules >= SAFE_TERMS_SINCE;
+            // The fee and the included quantities are those of a month's last day, so an earlier downgrade would reprice its month.
+            let is_downgrade = is_safe && !is_early && edited.iter().any(|term| self.lowers(*term, version));
+            let next_month = day.month().next().first_day();
+            self.latest = match (is_early, is_downgrade) {
+                (true, _) => self.start,
+                (_, true) => next_month,
+                _ => *from,
+            };
+
             let is_only_included = edited.iter().all(|term| matches!(term, Term::Included(_)));
             for term in edited {
+                let is_deferred = is_downgrade && matches!(term, Term::Fee | Term::Included(_));
                 let from = match term {
                     Term::Fee | Term::Included(_) if is_early => self.start,
+                    _ if is_deferred => next_month,
+                    Term::Tax if is_safe => day.month().last_day().min(*from),
                     Term::Included(_) => self.included_from(version, is_only_included),
                     _ => *from,
                 };
-                self.set(term, from, version);
+                self.set(term, from, version, is_deferred);
             }
         }
         if *is_dated && from <= day {
             others.into_iter().for_each(|term| self.backdate(term, version, keeps_months));
         }
+    }
+
+    /// Whether a version includes less of a meter than its month has so far.
+    fn lowers(&self, term: Term<'a>, version: &Version<CustomerSpec>) -> bool {
+        let Term::Included(meter) = term else { return false };
+        let included = |spec: &CustomerSpec| self.book.term(&spec.included, meter).copied().unwrap_or(Quantity::ZERO);
+
+        let in_force =
+            self.changes.get(&term).and_then(|changes| changes.range(..=version.day.month().last_day()).next_back());
+        in_force.is_some_and(|(_, change)| included(&version.spec) < included(change.spec))
     }
 
     /// An included quantity that changes without a day covers the current month, and on the customer's first day also
@@ -208,13 +234,16 @@ impl<'a> Schedule<'a> {
 
     /// Gives a term the version's value from a day on. Later scheduled changes stay, unless the version only returns
     /// to the value that applies anyway, which withdraws them. Under earlier rules, they never stayed.
-    fn set(&mut self, term: Term<'a>, from: Day, version: &'a Version<CustomerSpec>) {
+    fn set(&mut self, term: Term<'a>, from: Day, version: &'a Version<CustomerSpec>, is_deferred: bool) {
         let is_same = self.has(term, from, &version.spec);
         let changes = self.changes.entry(term).or_default();
         let is_repeated = version.is_dated && changes.contains_key(&from);
         let keeps = version.rules >= PERIODS_SINCE && (!is_same || is_repeated);
         changes.retain(|day, change| *day < from || (keeps && change.is_dated && *day > version.day));
-        changes.insert(from, Change { spec: &version.spec, is_dated: version.is_dated || from == self.start });
+        changes.insert(
+            from,
+            Change { spec: &version.spec, is_dated: version.is_dated || from == self.start, is_deferred },
+        );
     }
 
     /// Handles a version that changes only the day. It moves the latest change, if that has not started, and
@@ -243,7 +272,7 @@ impl<'a> Schedule<'a> {
         for term in terms {
             let is_settled = self.changes.get(term).is_none_or(|it| it.range(day.next()..).next().is_none());
             if is_settled && !self.has(*term, day, &version.spec) {
-                self.set(*term, from, version);
+                self.set(*term, from, version, false);
                 self.latest = from;
             }
         }
@@ -259,7 +288,8 @@ impl<'a> Schedule<'a> {
         let later = changes.split_off(&version.from).into_iter();
         for (day, change) in later {
             let stays = day > version.day || (keeps_months && day.month() > version.from.month());
-            changes.insert(if change.is_dated && stays { day } else { version.from }, change);
+            let is_scheduled = change.is_dated || change.is_deferred;
+            changes.insert(if is_scheduled && stays { day } else { version.from }, change);
         }
     }
 

@@ -208,23 +208,28 @@ impl Terms<'_> {
     fn credit(&self, hours: &Line) -> Option<Line> {
         let service = hours.dimensions.get("service").filter(|_| hours.kind == LineKind::ServiceHours)?;
         let percent = self.credits.get(&(hours.from.month(), service.clone()))?;
-        let mut line = Line {
-            kind: LineKind::Credit,
-            meter: SLA_CREDIT.into(),
-            dimensions: hours.dimensions.clone(),
-            from: hours.from,
-            to: hours.to,
-            quantity: Quantity::whole((*percent).min(100).into()),
-            unit_price: Money(-hours.amount.0),
-            per: Quantity::whole(100),
-            tier: hours.tier.clone(),
-            multiplier_ppm: MILLION.into(),
-            factor_ppm: MILLION,
-            ..Line::default()
-        };
-        (line.exact, line.amount) = amounts(&line, self.book.settings().decimals())?;
-        Some(line)
+        credit(self.book, hours, *percent)
     }
+}
+
+/// The line that takes a percentage off a line of service hours.
+pub(crate) fn credit(book: &PriceBook, hours: &Line, percent: u8) -> Option<Line> {
+    let mut line = Line {
+        kind: LineKind::Credit,
+        meter: SLA_CREDIT.into(),
+        dimensions: hours.dimensions.clone(),
+        from: hours.from,
+        to: hours.to,
+        quantity: Quantity::whole(percent.min(100).into()),
+        unit_price: Money(-hours.amount.0),
+        per: Quantity::whole(100),
+        tier: hours.tier.clone(),
+        multiplier_ppm: MILLION.into(),
+        factor_ppm: MILLION,
+        ..Line::default()
+    };
+    (line.exact, line.amount) = amounts(&line, book.settings().decimals())?;
+    Some(line)
 }
 
 fn is_negative(days: &[&Used]) -> bool {

@@ -369,8 +369,8 @@ fn a_months_included_quantity_is_given_once_whichever_invoice_its_usage_is_on() 
     assert_eq!(close(&[("01-04", -60)], "04-05T00:00", MARCH), ["01-04 -60 1 -10"]);
 }
 
-#[test]
-fn a_tenants_service_hours_and_sla_credits_are_on_its_customers_invoice() {
+/// The service of acme has had 50 hours in January, for 15.
+fn hosting() -> Shop {
     let mut shop = Shop::new();
     let device = json!({ "cloud": "aws", "declared": { "asn": 73, "tee": "amd", "country": "US", "state": "WA" } });
     let tier = json!({ "like": "bronze", "evidence": "declared", "priceMilli": 3000 });
@@ -386,7 +386,10 @@ fn a_tenants_service_hours_and_sla_credits_are_on_its_customers_invoice() {
     shop.put("placement", "shop/web", Value::Null);
     shop.go_to("01-31T22:00");
     shop.put("placement", "shop/web", json!({ "devices": ["sea-1"] }));
-    shop.go_to("02-01T03:00");
+    shop
+}
+
+fn credit_january(shop: &mut Shop) {
     let (id, spec) = (ObjectId::new("credit", "shop/1970-01"), Some(br#"{"percent":{"web":25}}"#.to_vec()));
     let wish = DesiredState { id, replaces: None, spec, why: String::new(), fresh_ms: 5_000 };
     for label in ["aws", "azure"] {
@@ -394,6 +397,58 @@ fn a_tenants_service_hours_and_sla_credits_are_on_its_customers_invoice() {
         shop.cluster.0.clouds.must(label, Command::Register(register::Command::Move { at, wishes }));
         shop.cluster.0.settle(&NAMES);
     }
+}
+
+#[test]
+fn a_credit_that_is_decided_after_its_month_has_closed_is_on_the_next_invoice_only() {
+    let mut shop = hosting();
+    shop.go_to("02-05T00:00");
+    shop.count();
+    credit_january(&mut shop);
+
+    let credits = |invoice: Invoice| {
+        let lines = invoice.lines.into_iter().filter(|it| it.meter == "sla-credit");
+        Vec::from_iter(lines.map(|it| format!("{} {}", it.from.month(), it.amount)))
+    };
+    assert_eq!(credits(shop.draft("acme", FEBRUARY)), ["1970-01 -3.75"]);
+    shop.go_to("04-05T00:00");
+    shop.count();
+    let closed = [JANUARY, FEBRUARY, MARCH].map(|month| credits(shop.closed("acme", month).unwrap()).concat());
+    assert_eq!(closed, ["", "1970-01 -3.75", ""]);
+}
+
+#[test]
+fn a_deleted_service_is_judged_by_the_time_in_which_it_ran() {
+    use tercet_core::services::measured::{Command::Count, Course, Minute};
+
+    let mut shop = Shop::new();
+    let service = json!({ "tier": "bronze", "image": "web:1" });
+    for (time, spec) in [
+        ("01-02T00:00", &service),
+        ("01-03T00:00", &Value::Null),
+        ("01-09T00:00", &service),
+        ("01-10T00:00", &Value::Null),
+    ] {
+        shop.go_to(time);
+        shop.put("service", "shop/web", spec.clone());
+    }
+    let minutes = vec![Minute { service: "shop/web".into(), minute: 1_441, up: 1, ..Minute::default() }];
+    shop.cluster.0.clouds.must("aws", Command::Services(Count { device: "a".parse().unwrap(), boot: 1, minutes }));
+
+    let records = at(&shop.cluster.0, "aws").1;
+    let course = Course::of(records, "shop/web").unwrap();
+    let promised =
+        |month: Month| invoices::promised(records, &course, month.start()..month.end()).unwrap().map(|it| it.1);
+    let january = promised(JANUARY).unwrap();
+    assert_eq!((january.up, january.slots.div_ceil(720)), (1, 48), "two days, in hours");
+    assert_eq!(promised(FEBRUARY), None);
+}
+
+#[test]
+fn a_tenants_service_hours_and_sla_credits_are_on_its_customers_invoice() {
+    let mut shop = hosting();
+    shop.go_to("02-01T03:00");
+    credit_january(&mut shop);
     shop.go_to("02-05T00:00");
     shop.count();
     let january = shop.closed("acme", JANUARY).unwrap();

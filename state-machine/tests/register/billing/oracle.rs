@@ -47,6 +47,8 @@ enum Term {
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Way {
     Undated,
+    /// An undated downgrade.
+    Deferred,
     Dated,
     Listed,
 }
@@ -88,7 +90,7 @@ impl Oracle {
             self.agreed.sort_by_key(|it| it.1);
             let last = today.min(MONTHS[month_of(from) + 1] - 1);
             let begun =
-                self.agreed.iter_mut().filter(|it| it.3 == Way::Undated || (it.3 == Way::Dated && it.1 <= last));
+                self.agreed.iter_mut().filter(|it| it.3 == Way::Undated || (it.3 != Way::Listed && it.1 <= last));
             begun.for_each(|it| it.1 = it.1.min(from));
         }
         self.agreed.push((term, from, value, way));
@@ -304,20 +306,24 @@ impl<'a> Run<'a> {
             _ => (Term::Tax, random.i64(0..26)),
         };
         let day = random.u32(MONTHS[month_of(today.saturating_sub(4))]..today + 45);
-        let tomorrow =
-            if term == Term::Included { (today + 1).min(MONTHS[month_of(today) + 1] - 1) } else { today + 1 };
+        let next_month = MONTHS[month_of(today) + 1];
+        let undated = match term {
+            Term::Included if value < self.oracle.value(term, next_month - 1, false) => (next_month, Way::Deferred),
+            Term::Included | Term::Tax => ((today + 1).min(next_month - 1), Way::Undated),
+            _ => (today + 1, Way::Undated),
+        };
         let (from, way) = match random.u8(..6) {
             0 => (day, Way::Listed),
             _ if self.fields[term as usize] == value || self.last_given == Some(day) => return,
             1 => {
                 self.terms_from = None;
-                (tomorrow, Way::Undated)
+                undated
             }
             2 | 3 => match self.terms_from {
                 Some(scheduled) if scheduled > today => (scheduled, Way::Dated),
                 old => {
                     old.iter().for_each(|_| self.saw("old day"));
-                    (tomorrow, Way::Undated)
+                    undated
                 }
             },
             _ => {

@@ -139,3 +139,21 @@ fn the_optimizer_counts_the_fee_as_revenue() {
     let figures = Figures::new(&PriceBook::new(prices, BillingSpec::default()), "acme", customer, ONE, &usage, Day(30));
     assert_eq!(figures.outcome().unwrap().revenue, Money::whole(610));
 }
+
+#[test]
+fn an_undated_downgrade_starts_next_month_and_an_undated_tax_this_month() {
+    for (rules, expected) in [(12, ["829", "829"]), (13, ["99", "117.81"])] {
+        let mut shop = Shop::with_rules(rules);
+        let plan = |fee: &str, included: &str, tax: Option<u32>| json!({ "monthlyFee": fee, "included": { "tokens": included }, "taxPpm": tax });
+        declare(&mut shop, "01-01T08:00", plan("99", "1000", None));
+        shop.uses("new", "01-01", "a", 900);
+        declare(&mut shop, "01-10T08:00", plan("29", "100", None));
+        declare(&mut shop, "01-31T08:00", plan("29", "100", Some(190_000)));
+
+        shop.go_to("02-05T00:00");
+        shop.count();
+        let january = shop.closed("new", JANUARY).unwrap();
+        assert_eq!([january.total, january.payable()].map(|it| it.to_string()), expected);
+        assert_eq!(shop.draft("new", FEBRUARY).total, Money::whole(29));
+    }
+}

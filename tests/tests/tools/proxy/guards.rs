@@ -6,7 +6,7 @@ use std::process::Command;
 use tercet_tests::programs;
 
 const BEFORE: &str = r#"
-meter = [{ name = "calls", type = "call" }]
+meter = [{ name = "calls", tenant = "default", type = "call" }]
 customer = [{ name = "acme", charges = [{ month = "2999-01", text = "setup", amount = 500 }] }]
 queue = [{ name = "default/full", home = "aws" }, { name = "default/empty", home = "aws" }]
 pricing = { auto_pricing = true }

@@ -6,7 +6,18 @@ pub fn thin_margins_come_first_and_proposals_can_be_answered(shop: &Shop) {
     let usage = write(&shop.cluster, "usage.csv", "time,tokens\n2023-11-16,4000000\n2023-11-17,6000000\n");
     for customer in ["acme", "thin"] {
         shop.cli
-            .run(&["usage", "import", &usage, "--customer", customer, "--type", "llm.answer", "--time", "time"])
+            .run(&[
+                "usage",
+                "import",
+                "--yes",
+                &usage,
+                "--customer",
+                customer,
+                "--type",
+                "llm.answer",
+                "--time",
+                "time",
+            ])
             .ok();
     }
     shop.cli.run(&["audit", "snapshot"]).ok();

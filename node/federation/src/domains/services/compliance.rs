@@ -3,9 +3,11 @@
 
 use crate::controllers::{Controller, Desired, Raised, Reconciling, Round};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
+use tercet_core::billing;
 use tercet_core::command::Command;
-use tercet_core::records::Fatal;
+use tercet_core::records::{Fatal, Records};
 use tercet_core::services::kind::{CREDIT, PLACEMENT, SERVICE};
 use tercet_core::services::measured::reported::Requests;
 use tercet_core::services::measured::{self, Course, MAX_LATE_MINUTES, MINUTE_MS};
@@ -48,17 +50,33 @@ impl Compliance {
         let mut commands = Vec::new();
         let has_news = round.changed.iter().any(|id| id.kind == SERVICE || id.kind == PLACEMENT);
         if has_news || self.at.is_none_or(|at| at.elapsed() >= EVERY) {
-            *self = Self { at: Some(Instant::now()), scored: self.scored.filter(|_| !has_news), ..Self::default() };
+            // After an outage, the month closes at once. What was found before that is still proposed.
+            let month = round.replica.read(|view| month_to_credit(view.records, round.now))?;
+            let credits = if month.is_some() { BTreeMap::new() } else { std::mem::take(&mut self.credits) };
+            *self = Self {
+                at: Some(Instant::now()),
+                scored: self.scored.filter(|_| !has_news),
+                credits,
+                ..Self::default()
+            };
+
             let (objects, courses, reporting) = (round.objects, courses(round)?, reporting(round)?);
             for (name, course) in &courses {
                 match objects.fleet.services.get(name).filter(|spec| spec.image.is_some() || course.since.is_none()) {
                     // The service was deleted or lost its image, so no device will report counts for it.
+                    None if may_be_owed(round, course, month.as_ref())? => {}
                     None => commands.push(measured::Command::Forget { service: name.clone() }),
                     Some(service) if course.since.is_some() || reporting.contains(name) => {
                         self.judge(round, service, course)?;
                         tokio::task::yield_now().await;
                     }
                     Some(_) => {}
+                }
+
+                if let Some((month, (tenant, short))) = month.as_ref().zip(name.split_once('/'))
+                    && let Some(percent) = credit(round, course, month.begin..month.end)?
+                {
+                    self.credits.entry(format!("{tenant}/{}", month.name)).or_default().insert(short.into(), percent);
                 }
             }
             if self.scored != Some(objects.height) || !commands.is_empty() {
@@ -87,16 +105,45 @@ impl Compliance {
             let budget = format!("the {what} budget of reported requests");
             self.alerts.push(burn_alert(name, &format!("request-{what}"), &budget, burn));
         }
-        let counted = before(MAX_LATE_MINUTES * MINUTE_MS);
-        if let Some(month) = Month::before(counted).filter(|month| counted.0 < month.end.0 + CREDIT_WINDOW_MS)
-            && let Some(percent) =
-                round.replica.read(|view| course.days(view.records, month.begin, month.end))?.credit_percent(&tier)
-            && let Some((tenant, short)) = name.split_once('/')
-        {
-            self.credits.entry(format!("{tenant}/{}", month.name)).or_default().insert(short.into(), percent);
-        }
         Ok(())
     }
+}
+
+/// The month whose credits are decided now. That lasts for three days, or until an outage of two clouds has ended and the month closes.
+/// A month that is held after a restore lacks its counts.
+fn month_to_credit(records: &dyn Records, now: WallMillis) -> Result<Option<Month>, Fatal> {
+    let counted = last_counted(now);
+    let Some(month) = Month::before(counted) else { return Ok(None) };
+
+    let is_open = billing::progress(records)?.open.is_some_and(|open| open.start() < month.end);
+    let is_late = is_open && billing::hold::at(records, billing::NOW)?.is_none();
+    Ok((counted.0 < month.end.0 + CREDIT_WINDOW_MS || is_late).then_some(month))
+}
+
+/// The time up to which all counts have arrived.
+fn last_counted(now: WallMillis) -> WallMillis {
+    WallMillis(now.0.saturating_sub(MAX_LATE_MINUTES * MINUTE_MS))
+}
+
+fn credit(round: &Round<'_>, course: &Course, within: Range<WallMillis>) -> Result<Option<u8>, Fatal> {
+    if course.since.is_none() {
+        return Ok(None);
+    }
+    let promised = round.replica.read(|view| billing::invoices::promised(view.records, course, within.clone()))?;
+    Ok(promised.and_then(|(service, sum)| sum.credit_percent(&round.objects.fleet.tier(&service).ok()?)))
+}
+
+/// Whether a service that has ended earns a credit in a month that is not decided yet. Its figures are kept until then.
+fn may_be_owed(round: &Round<'_>, course: &Course, deciding: Option<&Month>) -> Result<bool, Fatal> {
+    let [counted, current] = [last_counted(round.now), round.now].map(billing::Month::of);
+    let months = [counted, current].map(|it| it.start()..it.end().min(round.now));
+
+    for month in months.into_iter().chain(deciding.map(|it| it.begin..it.end)) {
+        if credit(round, course, month)?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 fn burn_alert(service: &str, what: &str, budget: &str, burn: Burn) -> Raised {

@@ -53,6 +53,7 @@ pub async fn progress(State(context): State<Arc<Context>>, caller: Caller) -> Re
         let (progress, mut answer) = (billing::progress(view.records)?, Metering::default());
         (answer.cut, answer.listed_cut) = (progress.cut, audit::listed(view.records)?.cut);
         (answer.open_month, answer.is_backlogged) = (progress.open, progress.complete_at < progress.time);
+        answer.first_month = billing::ledger::first_closed(view.records)?.or(progress.open);
         if let Work::Paused { position } = billing::work(view.state, view.records)? {
             answer.paused_at = Some(position);
         }

@@ -5,6 +5,7 @@ use crate::{Context, Stopping};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tercet_api::confirmers::{MAX_CORRECTIONS, Sequel};
+use tercet_core::billing::{MAX_METERS, METER, MeterSpec, NOW, Quantity, specs_at};
 use tercet_core::content::Content;
 use tercet_core::events::{EventRecord, Level};
 use tercet_core::ids::{EventKey, TenantId};
@@ -30,9 +31,12 @@ pub async fn refusals(
         return Ok(contents.iter().map(|_| None).collect());
     }
 
+    let meters = context.api.replica.read(|view| specs_at(view.records, METER, None, MAX_METERS, NOW))?;
+    let meters = Vec::from_iter(meters.into_iter().map(|(_, meter)| meter));
+
     let begun = Instant::now();
     loop {
-        let mut batch = Batch { tenant, admitted: BTreeMap::new(), corrected: BTreeMap::new() };
+        let mut batch = Batch { tenant, meters: &meters, admitted: BTreeMap::new(), corrected: BTreeMap::new() };
         let mut refusals = Vec::new();
         for content in contents {
             refusals.push(context.api.replica.read(|view| batch.admit(&view, content))?);
@@ -53,6 +57,7 @@ pub async fn refusals(
 /// The earlier items of a request that were admitted.
 struct Batch<'a> {
     tenant: &'a Tenant,
+    meters: &'a [MeterSpec],
     admitted: BTreeMap<&'a EventKey, &'a Content>,
     /// The correction of each original.
     corrected: BTreeMap<&'a EventKey, &'a EventKey>,
@@ -66,7 +71,7 @@ impl<'a> Batch<'a> {
             if is_stored || self.admitted.contains_key(&content.key) {
                 return Ok(None);
             }
-            if let Some(refusal) = self.refusal(view, original)? {
+            if let Some(refusal) = self.refusal(view, content, original)? {
                 return Ok(Some(refusal));
             }
             self.corrected.insert(original, &content.key);
@@ -81,7 +86,7 @@ impl<'a> Batch<'a> {
         Ok(view.state.record_of(view.records, &tag)?.filter(|it| it.key.is_some() || it.is_erased()))
     }
 
-    fn refusal(&self, view: &View<'_>, original: &EventKey) -> Result<Option<Problem>, Fatal> {
+    fn refusal(&self, view: &View<'_>, correction: &Content, original: &EventKey) -> Result<Option<Problem>, Fatal> {
         if let Err(problem) = expect_all_known(view, &self.tenant.id) {
             return Ok(Some(problem));
         }
@@ -108,6 +113,15 @@ impl<'a> Batch<'a> {
             return Ok(Some(Problem::invalid(detail)));
         }
 
+        let may_count = level != Level::Quarantined && !record.as_ref().is_some_and(|it| view.state.is_rejected(it));
+        if may_count && let Some(meter) = summing_both(self.meters, correction, content.as_ref()) {
+            let detail = format!(
+                "a meter of {meter} counts {original}, and would add this event to it; send the difference as a new event, \
+                 with a negative quantity if it is less"
+            );
+            return Ok(Some(Problem::invalid(detail)));
+        }
+
         let stored = record.map(|it| index::corrections(view.state, view.records, &it.tag, 1)).transpose()?;
         let stored = stored.into_iter().flatten().next().map(|it| it.body.map(|body| body.content.key));
         Ok(stored.or_else(|| self.corrected.get(original).map(|it| Some(EventKey::clone(it)))).map(|first| {
@@ -119,6 +133,15 @@ impl<'a> Batch<'a> {
                 .with("correctedBy", serde_json::json!(first))
         }))
     }
+}
+
+/// The quantity of a meter that would add a correction to its original. An erased original, which has no content, stays counted.
+fn summing_both<'a>(meters: &'a [MeterSpec], correction: &Content, original: Option<&Content>) -> Option<&'a String> {
+    let adds = |meter: &MeterSpec, event| meter.read(event).ok().flatten().map(|it| it.quantity >= Quantity::ZERO);
+    let sums_both = |meter: &&MeterSpec| {
+        adds(meter, correction) == Some(true) && original.is_none_or(|it| adds(meter, it).is_some())
+    };
+    meters.iter().filter(sums_both).find_map(|meter| meter.quantity.as_ref())
 }
 
 /// Refuses what depends on a tenant's corrections, while this cloud still searches its earlier events for them.

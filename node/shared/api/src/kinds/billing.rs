@@ -3,7 +3,8 @@
 use super::Type::{Amount, Bool, Date, Factor, Integer, List, Map, Name, Percent, Table, Text};
 use super::{Field, Kind, Scope, Spec, Transition};
 use serde_json::Value;
-use tercet_core::billing::{self, BillingSpec, CustomerSpec, Day, MeterSpec, PriceSpec};
+use std::collections::BTreeMap;
+use tercet_core::billing::{self, BillingSpec, CustomerSpec, Day, MeterSpec, PriceSpec, Quantity};
 
 pub const KINDS: &[Kind] = &[BILLING, METER, PRICE, CUSTOMER];
 
@@ -56,7 +57,9 @@ const METER: Kind =
             .example("usage.prompt_tokens"),
             Field::new("by", List(&Text), "The fields that prices can match, such as the model.").example("model"),
             Field::new("optional", Bool, "Skip an event that lacks the quantity, instead of listing it as malformed."),
-            Field::new("tenant", Name, "The tenant whose events it reads.").default("default"),
+            Field::new("tenant", Name, "The tenant whose events it reads. Whoever submits there writes the bills.")
+                .required()
+                .example("default"),
             Field::new(
                 "replaces",
                 Name,
@@ -130,7 +133,8 @@ const CUSTOMER: Kind =
             Field::new("deleted_on", Date, "Only in held months: the day of a deletion that the restore has lost."),
         ])
         .normalize(normalize)
-        .on_change(terms_effects);
+        .on_change(terms_effects)
+        .loses(dropped_terms);
 
 /// Names of dimensions, meters and tiers are stored in lower case, and currencies in upper case.
 fn normalize(spec: &mut Spec) {
@@ -174,12 +178,25 @@ pub(super) fn drop_leftover_day(stored: &mut Spec, given: &Spec, today: Day) {
     }
 }
 
+/// Whether an edit of a customer lowers a free quantity.
+pub fn lowers_included(before: Option<&Spec>, after: Option<&Spec>) -> bool {
+    let included =
+        |spec: &Spec| serde_json::from_value::<BTreeMap<String, Quantity>>(spec.get("included")?.clone()).ok();
+    let Some((before, after)) = before.and_then(included).zip(after.map(|it| included(it).unwrap_or_default())) else {
+        return false;
+    };
+    before.iter().any(|(meter, old)| after.get(meter).copied().unwrap_or_default() < *old)
+}
+
 fn terms_effects(change: &Transition<'_>) -> Vec<String> {
     let is_changed = TERMS.iter().any(|field| change.updated(field).is_some());
     let day = change.after.and_then(|spec| spec.get(TERMS_FROM)?.as_str());
     let effect = match day {
         Some(day) if change.updated(TERMS_FROM).is_some() => {
             format!("the terms apply from {day}, unless that is an old day that was given before")
+        }
+        None if lowers_included(change.before, change.after) => {
+            "the lower included quantities start next month, and so does a changed fee".into()
         }
         None if is_changed && TERMS.iter().all(|field| *field == "included" || change.updated(field).is_none()) => {
             "the included quantities apply to the whole current month".into()
@@ -188,11 +205,34 @@ fn terms_effects(change: &Transition<'_>) -> Vec<String> {
             format!("the new terms start tomorrow, or on {day} if that day is still to come or was given today")
         }
         None if is_changed => {
-            "the new terms start tomorrow at the earliest; to correct earlier days, set `terms_from`".into()
+            "the new terms start tomorrow at the earliest, and a tax this month; to correct earlier days, set `terms_from`".into()
         }
         _ => return Vec::new(),
     };
     vec![effect]
+}
+
+/// A file's `terms` replace the stored list. A term is kept if its period still sets it, or a new period has its value.
+fn dropped_terms(change: &Transition<'_>) -> Vec<String> {
+    let periods = |spec: &Spec| spec.get("terms").and_then(Value::as_array).cloned().unwrap_or_default();
+    let Some((before, after)) = change.before.map(periods).zip(change.after.map(periods)) else { return Vec::new() };
+    let is_new = |period: &Value| before.iter().all(|old| old["from"] != period["from"]);
+
+    let mut losses = Vec::new();
+    for old in &before {
+        let is_kept = |field: &Field| {
+            let (name, value) = (field.wire(), &old[field.wire()]);
+            let keeps = |new: &Value| {
+                if new["from"] == old["from"] { !new[&name].is_null() } else { is_new(new) && new[&name] == *value }
+            };
+            value.is_null() || after.iter().any(keeps)
+        };
+        let dropped = Vec::from_iter(PERIOD[1..].iter().filter(|field| !is_kept(field)).map(|field| field.name));
+        if !dropped.is_empty() {
+            losses.push(format!("the period from {} loses its {}", super::text(&old["from"]), dropped.join(", ")));
+        }
+    }
+    losses
 }
 
 fn price_effects(change: &Transition<'_>) -> Vec<String> {

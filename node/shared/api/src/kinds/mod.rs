@@ -32,6 +32,7 @@ pub mod units;
 mod value;
 mod values;
 
+pub use billing::lowers_included;
 pub use effects::Transition;
 pub use field::{Field, Type};
 pub use schema::file_schema;

@@ -82,7 +82,9 @@ fn types_choices_and_required_fields_agree_with_the_rust_type() {
             let (mut spec, name) = (full.clone(), format!("{}.{}", kind.name, field.name));
             spec.remove(&field.wire());
             let is_needed = kind.canonical(spec.clone()).is_err();
-            assert!(!field.is_required || is_needed, "{name} is optional");
+            // A new object may have to state a field that stored ones got by default.
+            let may_lack = kind.canonical(spec.clone()).is_ok_and(|stored| !stored.contains_key(&field.wire()));
+            assert!(!field.is_required || !may_lack, "{name} is optional");
             assert!(
                 !is_needed || field.is_required || field.is_generated || field.default.is_some(),
                 "{name} is required"
@@ -209,7 +211,7 @@ fn a_private_key_in_place_of_recipients_is_never_quoted() {
 
 #[test]
 fn a_shorter_retention_and_a_dropped_volume_are_losses() {
-    let volumes = |mounts: &[&str]| json!({ "volumes": mounts });
+    let volumes = |mounts: &[&str]| json!({ "tier": "bronze", "volumes": mounts });
     for (kind, before, after, losses) in [
         ("retention", json!(null), json!({ "keepMs": 9 }), 1),
         ("retention", json!({ "keepMs": 9 }), json!({ "keepMs": 8 }), 1),
@@ -218,7 +220,14 @@ fn a_shorter_retention_and_a_dropped_volume_are_losses() {
         ("queue-retention", json!({ "idsMs": 9 }), json!({ "idsMs": 8 }), 1),
         ("service", volumes(&["a:/a", "b:/b"]), volumes(&["a:/a"]), 1),
         ("service", volumes(&["a:/a"]), volumes(&["a:/other", "b:/b"]), 0),
-        ("service", volumes(&["a:/a"]), json!({ "volumes": ["a:/a"], "disposableVolumes": ["a"] }), 1),
+        (
+            "service",
+            volumes(&["a:/a"]),
+            json!({ "tier": "bronze", "volumes": ["a:/a"], "disposableVolumes": ["a"] }),
+            1,
+        ),
+        ("service", volumes(&["a:/a"]), json!({ "tier": "bronze", "volumes": ["a:/a"], "replicas": 2 }), 1),
+        ("service", json!(null), json!({ "tier": "bronze", "volumes": ["a:/a"], "release": ["migrate"] }), 1),
         ("service", volumes(&["a:/a"]), json!(null), 0),
         ("secret", json!({}), json!(null), 1),
     ] {

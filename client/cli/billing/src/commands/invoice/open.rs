@@ -3,7 +3,7 @@
 use crate::commands::usage::counted::AT_ONCE;
 use futures::stream::{StreamExt, iter};
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use tercet::OneCloud;
 use tercet_cli_apply::declared::Cluster;
 use tercet_cli_kit::exit::Failure;
@@ -13,7 +13,8 @@ use tercet_cli_kit::session::Globals;
 use tercet_core::billing::pricing::{ADJUSTMENT, AdjustmentSpec, Factors};
 use tercet_core::billing::rating::{LineKind, PriceBook, Used, rate};
 use tercet_core::billing::{
-    BILLING, CustomerSpec, Day, Dimensions, MeterSpec, Money, Month, PRICE, Quantity, SETTINGS,
+    BILLING, CUSTOMER, CustomerSpec, Day, Dimensions, METER, MeterSpec, Money, Month, PRICE, PriceSpec, Quantity,
+    SETTINGS,
 };
 use tercet_core::content::Content;
 use tercet_core::time::WallMillis;
@@ -34,12 +35,23 @@ pub struct Late {
     amounts: BTreeMap<String, Money>,
     currency: Option<String>,
     #[serde(skip)]
+    first_month: Option<Month>,
+    #[serde(skip)]
     usage: BTreeMap<(String, Month), Sums>,
 }
 
-/// The earliest open month. `None` until a meter has counted a cut.
-pub async fn earliest(cluster: &Cluster<'_>) -> Result<Option<Month>, Failure> {
-    let read = |cloud: OneCloud| async move { Ok(cloud.metering().await?.map(|it| it.open_month)) };
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct Months {
+    /// The month in which invoicing began, and the earliest one that is open.
+    first: Option<Month>,
+    pub open: Month,
+}
+
+/// `None` until a meter has counted a cut.
+pub async fn months(cluster: &Cluster<'_>) -> Result<Option<Months>, Failure> {
+    let read = |cloud: OneCloud| async move {
+        Ok(cloud.metering().await?.map(|it| Some(Months { first: it.first_month, open: it.open_month? })))
+    };
     Ok(cluster.client.quorum("the open month", read).await?.into_inner())
 }
 
@@ -55,8 +67,26 @@ fn other(shown: Month, now: WallMillis) -> Option<Month> {
 }
 
 impl Late {
-    pub fn new(invoice_month: Month) -> Self {
-        Self { invoice_month, ..Self::default() }
+    pub fn new(months: Months) -> Self {
+        Self { invoice_month: months.open, first_month: months.first, ..Self::default() }
+    }
+
+    /// Whether usage from before the first invoiced month may be charged. Only an administrator can see that its meter has no price.
+    pub async fn charges_history(&self, cluster: &Cluster<'_>) -> bool {
+        let early = self.usage.iter().filter(|((_, month), _)| Some(*month) < self.first_month).flat_map(|it| it.1);
+        let meters = BTreeSet::from_iter(early.filter(|(_, sum)| **sum > Quantity::ZERO).map(|((meter, ..), _)| meter));
+        if meters.is_empty() {
+            return false;
+        }
+
+        let is_admin = cluster.specs::<MeterSpec>(METER).await.is_ok_and(|all| !all.is_empty());
+        let has_price = |all: BTreeMap<String, PriceSpec>| all.values().any(|it| meters.contains(&it.meter));
+        let has_overage = |all: BTreeMap<String, CustomerSpec>| {
+            all.values().any(|it| !it.terms.is_empty() || it.overage.keys().any(|meter| meters.contains(meter)))
+        };
+        !is_admin
+            || cluster.specs(PRICE).await.map_or(true, has_price)
+            || cluster.specs(CUSTOMER).await.map_or(true, has_overage)
     }
 
     pub fn add(&mut self, event: &Content, meters: &[(String, MeterSpec)]) {
@@ -77,7 +107,7 @@ impl Late {
         let book =
             cluster.specs("tier").await.ok()?.into_iter().fold(book, |book, (name, it)| book.with_tier(name, it));
         let adjustments = cluster.specs::<AdjustmentSpec>(ADJUSTMENT).await.ok()?;
-        let mut customers = cluster.specs::<CustomerSpec>(tercet_core::billing::CUSTOMER).await.ok()?;
+        let mut customers = cluster.specs::<CustomerSpec>(CUSTOMER).await.ok()?;
         self.usage.retain(|(name, _), _| customers.contains_key(name));
         let reports = iter(self.usage.keys()).map(|(name, month)| {
             cluster.client.quorum("the usage", move |cloud| async move { cloud.usage_report(name, Some(*month)).await })

@@ -6,7 +6,7 @@ use std::ops::Range;
 use tercet::http::Call;
 use tercet::{Client, Error, OneCloud};
 use tercet_api::metering::{UsageEvent, UsageEvents};
-use tercet_core::billing::{Day, MeterSpec};
+use tercet_core::billing::Day;
 use tercet_core::cloudevents;
 use tercet_core::content::Content;
 use tercet_core::ids::{EventKey, TenantId};
@@ -87,14 +87,6 @@ impl Parts {
         }
         Ok(())
     }
-}
-
-/// A tenant's meters as its operators see them, each under the name of its quantity.
-pub async fn unnamed_meters(client: &Client, tenant: &TenantId) -> Result<Vec<(String, MeterSpec)>, Error> {
-    let page = client.quorum("the meters", |cloud| async move { cloud.usage_events(tenant, 0, 0).await }).await?;
-    let meters = page.into_inner().meters.into_iter().map(|it| ((it.event_type.clone(), it.quantity.clone()), it));
-    let distinct = BTreeMap::from_iter(meters).into_iter();
-    Ok(distinct.map(|((_, quantity), it)| (quantity.unwrap_or_else(|| "events".into()), it)).collect())
 }
 
 pub fn contents(tenant: &TenantId, events: Vec<UsageEvent>) -> impl Iterator<Item = Content> {

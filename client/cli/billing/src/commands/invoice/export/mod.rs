@@ -36,7 +36,7 @@ const MILLION: i128 = 1_000_000;
   tercet invoice export --all --month 2026-11 --out invoices
   tercet invoice export --all --month 2026-11 --out november.csv
 
-No export contains costs or margins. A month that is not closed yet is exported as a draft, and has no bundle.
+No export contains costs or margins. A draft is exported only with --month, and has no bundle.
 An invoice is exported only if two clouds give the same one. With --cloud, a draft comes from that cloud.
 Receipts that stock tools read (.tsr, .ots) are written beside a bundle.")]
 pub struct Export {
@@ -46,7 +46,7 @@ pub struct Export {
     /// Export a month for all customers: one table, or a folder of pages or bundles, with any cancelled invoices and credit notes
     #[arg(long, conflicts_with = "customer")]
     all: bool,
-    /// The invoice's month, such as 2026-11 [default: the earliest open month]
+    /// The invoice's month, such as 2026-11 [default: the previous month, once it has closed]
     #[arg(long, value_name = "MONTH")]
     month: Option<Month>,
     /// The number of a cancelled invoice or a credit note of that month [default: the invoice in force]
@@ -90,19 +90,20 @@ enum Format {
 pub async fn run(globals: &Globals, command: &Export) -> Result<(), Failure> {
     let (cluster, out) = (Cluster::of(globals)?, command.out.as_deref().filter(|out| *out != Path::new("-")));
     let format = command.format.map_or_else(|| format_of(out), Ok)?;
-    let (customers, month) = match &command.customer {
-        Some(customer) => (vec![customer.clone()], command.month),
-        None => {
-            let month = match command.month {
-                Some(month) => month,
-                None => open_month(&cluster).await?,
-            };
-            (all_customers(&cluster, month).await?, Some(month))
-        }
+    let month = command.month.unwrap_or_else(|| Month::of(tercet::clock::now()).previous());
+    let customers = match &command.customer {
+        Some(customer) => vec![customer.clone()],
+        None => all_customers(&cluster, month).await?,
     };
     let (mut views, progress) = (Vec::new(), bar(Some(customers.len() as u64)));
     for customer in &customers {
-        let latest = read(&cluster, customer, month).await?;
+        let latest = read(&cluster, customer, Some(month)).await?;
+        if command.month.is_none() && latest.status == InvoiceStatus::Draft {
+            let why = format!(
+                "{month} has not closed yet, so its invoice may still change; --month {month} exports the draft"
+            );
+            return Err(Failure::new(REFUSED, why));
+        }
         views.push(match command.all {
             true => revisions::up_to(&cluster.client, latest).await?,
             false => vec![revisions::numbered(&cluster.client, latest, command.number.as_deref()).await?],
@@ -110,9 +111,6 @@ pub async fn run(globals: &Globals, command: &Export) -> Result<(), Failure> {
         progress.inc(1);
     }
     progress.finish_and_clear();
-    if let (None, Some(view)) = (command.month, views.iter().flatten().next()) {
-        super::open::name_other(globals, view.invoice.month);
-    }
     let trust = match format {
         Format::Bundle => Some(current_trust(&cluster.client, cluster.context.trust_bundle()?).await),
         _ => None,
@@ -123,7 +121,6 @@ pub async fn run(globals: &Globals, command: &Export) -> Result<(), Failure> {
         std::fs::create_dir_all(folder)
             .map_err(|error| Failure::usage(format!("cannot create {}: {error}", folder.display())))?;
         let extension = if format == Format::Html { "html" } else { "bundle" };
-        let month = month.expect("--all has a month");
         for (customer, views) in customers.iter().zip(&views) {
             for (at, view) in views.iter().enumerate() {
                 let revision = if at + 1 < views.len() { format!("-R{at}") } else { String::new() };
@@ -139,11 +136,6 @@ pub async fn run(globals: &Globals, command: &Export) -> Result<(), Failure> {
         [one] if !command.all => output::json(one),
         all => output::json(&json!({ "invoices": all })),
     }
-}
-
-async fn open_month(cluster: &Cluster<'_>) -> Result<Month, Failure> {
-    let open = super::open::earliest(cluster).await?;
-    open.ok_or_else(|| Failure::new(REFUSED, "there is no invoice yet; invoicing starts with the first meter"))
 }
 
 /// Returns the customers that have an invoice for the month. Two clouds must agree, so that one cannot leave any out.

@@ -1,9 +1,10 @@
 //! The events of a usage file, whatever its format. Each is read as the meters will read it, so that malformed usage is rejected while
 //! it can still be corrected.
 
+use super::ids::hash;
 use super::reversal::Reversed;
 use super::rows::Rows;
-use crate::commands::usage::corrections::superseded;
+use crate::commands::usage::counted::attribute;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io::{self, BufRead};
@@ -43,12 +44,10 @@ impl Source {
 
 pub struct Events {
     pub source: Source,
-    /// The numbers of the rows that are counted already, from 0. They are left out.
+    /// The hashes of the keys of the rows that are counted already. They are left out.
     pub counted: HashSet<u64>,
     /// The IDs of JSON. [`Rows`] checks those of CSV.
     pub seen: SeenIds,
-    /// How many rows have been read.
-    pub read: u64,
     pub tenant: TenantId,
     pub meters: Vec<(String, MeterSpec)>,
     pub totals: Arc<Mutex<Totals>>,
@@ -67,9 +66,6 @@ pub struct Totals {
     /// The rows that were left out because they are counted already.
     #[serde(skip)]
     pub left_out: u64,
-    /// Some usage supersedes another event.
-    #[serde(skip)]
-    pub supersedes: bool,
     #[serde(skip)]
     pub customers: BTreeSet<String>,
     /// The first day with a positive quantity, by meter and dimensions. Prices never end, so later days have one if this day does.
@@ -83,8 +79,7 @@ impl Iterator for Events {
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             let next = self.source.next().transpose()?.map(|it| it.and_then(|(line, text)| self.prepare(line, &text)));
-            self.read += 1;
-            if !matches!(next, Ok(Ok(_))) || !self.counted.contains(&(self.read - 1)) {
+            if !matches!(&next, Ok(Ok(row)) if self.counted.contains(&hash(&row.key))) {
                 return Some(next);
             }
             tercet::lock(&self.totals).left_out += 1;
@@ -106,18 +101,19 @@ impl Events {
         let prepared = Prepared::new(&self.tenant, line, text)?;
         let bad = |why| BadLine { line, why };
         let content = cloudevents::from_structured(&self.tenant, text.as_bytes()).map_err(|it| bad(it.to_string()))?;
-        let mut usages = Vec::new();
-        for (name, meter) in &self.meters {
-            let usage = meter.read(&content).map_err(|why| bad(format!("the meter {name} cannot read it: {why}")))?;
-            usages.extend(usage.map(|usage| (name, usage)));
+        let usages = tercet::read_usage(&self.meters, &content).map_err(bad)?;
+
+        // The clouds take this for an extension attribute, and would count both events.
+        if attribute(&content, "supersedes").is_some() && usages.iter().any(|(_, it)| it.quantity > Quantity::ZERO) {
+            return Err(bad("`supersedes` takes nothing back; send the difference, or a negative quantity".into()));
         }
+
         // The importer's own check misses a first event that is left out as counted, and a dry run does not reach it.
         if matches!(self.source, Source::Json(_)) && self.seen.conflict(&prepared).is_some() {
             return Err(bad("its ID is in an earlier event of the file with other values".into()));
         }
         let mut totals = tercet::lock(&self.totals);
         totals.unmetered += u64::from(usages.is_empty());
-        totals.supersedes |= superseded(&content).is_some() && usages.iter().all(|(_, it)| it.quantity.0 >= 0);
         for (name, usage) in usages {
             let sum = totals.quantities.entry(name.clone()).or_default();
             *sum = Quantity(sum.0.saturating_add(usage.quantity.0));

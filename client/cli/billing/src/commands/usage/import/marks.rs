@@ -1,8 +1,8 @@
 //! Records what later imports must know, as events that no meter reads. A mark is only its key, so it outlasts a retention, and two
 //! imports that write it do not conflict. The derivation of the keys must never change.
 
-use super::Sender;
-use super::rows::fingerprint;
+use super::ids::fingerprint;
+use super::send::Sender;
 use serde_json::json;
 use tercet::Error;
 use tercet::import::{Prepared, Reuse};
@@ -16,12 +16,8 @@ const TYPE: &str = "usage-import.mark";
 
 #[derive(Clone, Copy)]
 pub(super) enum Mark<'a> {
-    /// Some rows of this customer are marked as `Raced`. The rows of other customers need no lookup.
-    RacedCustomer(&'a str),
-    /// This row was counted while two imports overlapped.
-    Raced(&'a EventKey),
-    /// A flag has since decided about this row.
-    Settled(&'a EventKey),
+    /// A file with these rows was imported, and all that it overlapped was decided. It holds the sum of the fingerprints of their keys.
+    File(u128),
     /// This row had an ID, and this date without a time. Its event says midnight, and must not change.
     Date(&'a EventKey, Day),
 }
@@ -29,9 +25,7 @@ pub(super) enum Mark<'a> {
 impl Mark<'_> {
     pub fn key(self) -> EventKey {
         let (kind, about) = match self {
-            Self::RacedCustomer(customer) => ("raced-customer", json!(customer)),
-            Self::Raced(row) => ("raced", json!([row.source(), row.id()])),
-            Self::Settled(row) => ("settled", json!([row.source(), row.id()])),
+            Self::File(keys) => ("file", json!(keys.to_string())),
             Self::Date(row, day) => ("date", json!([row.source(), row.id(), day.to_string()])),
         };
         EventKey::new(SOURCE, format!("{kind}-{}", hex::encode(fingerprint(&about)))).expect("the key is short")

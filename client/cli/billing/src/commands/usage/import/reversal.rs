@@ -3,8 +3,7 @@
 //! A reversal's ID comes from its row's ID, so no row is reversed twice. A reversed row that is imported again needs a new ID, which also
 //! comes from the old one. Neither derivation may ever change, or replaced rows would count again.
 
-use super::overlap::hash;
-use super::rows::{derived_id, fingerprint, is_derived};
+use super::ids::{derived_id, fingerprint, hash, is_derived};
 use crate::sheet::numbers::{self, Mark};
 use serde_json::{Value, json};
 use std::collections::HashSet;
@@ -41,7 +40,7 @@ impl Reversed {
         self.reserved.insert(hash(&(key.source(), key.id())));
     }
 
-    pub fn is_reserved(&self, source: &str, id: &str) -> bool {
+    fn is_reserved(&self, source: &str, id: &str) -> bool {
         self.reserved.contains(&hash(&(source, id)))
     }
 

@@ -5,6 +5,7 @@
 //! The fingerprint must never change, or files that were imported before would count again.
 
 use super::columns::{Columns, Field, Mapping, Origin, Role};
+use super::ids::{Fingerprint, derived_id, fingerprint};
 use super::reversal::Reversed;
 use crate::sheet::numbers::{self, Mark};
 use crate::sheet::times::{self, Order};
@@ -19,7 +20,6 @@ use tercet_cli_kit::zone::Zone;
 use tercet_core::billing::{MeterSpec, customer_name};
 use tercet_core::ids::EventKey;
 use tercet_core::quote::{shown, word};
-use tercet_core::wire::sha256;
 
 /// The most rows of one file. Each takes about 50 bytes of memory, to recognise equal rows.
 const MAX_ROWS: u64 = 20_000_000;
@@ -31,8 +31,6 @@ const MAX_HASHED_FIELDS: usize = 1 << 16;
 /// The attribute of a row without an ID that holds its date if it has no time, or else its time before `--zone` applied. A time that
 /// named its own zone is in UTC, and ends in `Z`. Rows from before 0.3.0 lack the attribute, so their zone is unknown.
 pub const WRITTEN_TIME: &str = "writtentime";
-
-type Fingerprint = [u8; 16];
 
 pub struct Rows {
     sheet: Sheet,
@@ -389,18 +387,4 @@ fn cell<'a>(field: &'a Field, row: &'a Row) -> &'a str {
 /// Normalizes a boolean to lower case, because spreadsheets save `true` as `TRUE`.
 fn boolean(cell: &str) -> Option<&'static str> {
     ["true", "false"].into_iter().find(|word| cell.eq_ignore_ascii_case(word))
-}
-
-pub fn derived_id(fingerprint: Fingerprint, number: u64) -> String {
-    format!("{}-{number}", hex::encode(fingerprint))
-}
-
-/// Whether an ID was generated for a row that has none.
-pub fn is_derived(id: &str) -> bool {
-    let is_fingerprint = |text: &str| hex::decode(text).is_ok_and(|bytes| bytes.len() == size_of::<Fingerprint>());
-    id.split_once('-').is_some_and(|(fingerprint, number)| is_fingerprint(fingerprint) && number.parse::<u64>().is_ok())
-}
-
-pub fn fingerprint(value: &Value) -> Fingerprint {
-    *sha256(value.to_string().as_bytes()).0.first_chunk().expect("a hash has 32 bytes")
 }

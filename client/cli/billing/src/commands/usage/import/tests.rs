@@ -1,4 +1,5 @@
 use super::*;
+use crate::sheet::Spelling;
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -46,6 +47,12 @@ fn the_mark_of_a_date_has_a_pinned_id() {
     let row = tercet_core::ids::EventKey::new("/usage/u/a", "d1").unwrap();
     let mark = Mark::Date(&row, tercet_core::billing::Day::new(2024, 3, 10).unwrap());
     assert_eq!(mark.key().id(), "date-40738563d5d3603007a2a8c0ec536bb9");
+}
+
+/// If this ID changes, a file beside which other usage was counted needs a flag when it is repeated.
+#[test]
+fn the_mark_of_a_file_has_a_pinned_id() {
+    assert_eq!(Mark::File(1).key().id(), "file-391552c099c101b131feaf24c5795a6a");
 }
 
 #[test]
@@ -98,115 +105,6 @@ fn a_file_is_refused_whole_if_it_is_ambiguous_or_lacks_a_metered_field() {
     assert!(refused(PLAIN, &Mapping { set: Vec::new(), ..mapping() }).contains("model=VALUE"));
     let renamed = Mapping { rename: vec![("Input".into(), "tokens".into())], ..mapping() };
     assert_eq!(read("time,input\n2024-02-01,1", &renamed, &[meter()]).unwrap(), events("time,tokens\n2024-02-01,1"));
-}
-
-/// How many rows of `second` certainly and how many likely repeat the events of `first`.
-fn repeated(first: &[Value], second: &str) -> [usize; 2] {
-    let found = overlap_of(first, second);
-    [found.certain.len(), found.likely.len()]
-}
-
-fn overlap_of(first: &[Value], second: &str) -> overlap::Overlap {
-    let tenant = TenantId::new("default").unwrap();
-    let cached = json!({ "type": "llm.request", "quantity": "cached", "optional": true });
-    let meters = [meter(), ("cached".into(), serde_json::from_value(cached).unwrap())];
-    let open = || {
-        let input = Input::of(Path::new("f.csv"), second.as_bytes());
-        Source::Csv(Rows::open(&input, &mapping(), &Spelling::default(), &meters, [None, None]).unwrap().into())
-    };
-    let (survey, mut counted) = (overlap::Survey::of(open(), &tenant).unwrap(), overlap::Counted::default());
-    counted.meters = meters.iter().map(|(_, meter)| meter.clone()).collect();
-    for event in first {
-        let event = tercet_core::cloudevents::from_structured(&tenant, event.to_string().as_bytes()).unwrap();
-        counted.add(&survey, entry::Entry::of(&event).unwrap().read(&event, &counted.meters));
-    }
-    let mut found = Overlap::default();
-    counted.compare(open(), &tenant, &mut found).unwrap();
-    found
-}
-
-#[test]
-fn overlapping_exports_in_any_shapes_count_each_request_once() {
-    for seed in 40..70 {
-        let mut random = fastrand::Rng::with_seed(seed);
-        let tokens = Vec::from_iter((0..100).map(|_| random.u64(1..1_000_000)));
-        let (mut counted, mut end) = (Vec::<Value>::new(), 0_usize);
-        for export in 0..4 {
-            // It repeats none of the earlier requests, or at least three.
-            let start = if export == 0 || random.u8(..5) == 0 { end } else { random.usize(..=end - 3) };
-            end += random.usize(3..25);
-            let (ids, has_remark, time_width) = (random.u8(..3), random.bool(), [23, 19, 16, 10][random.usize(..4)]);
-            let row = |at: usize| {
-                let time = format!("2024-05-05 09:{:02}:{:02}.{:03}", at / 5, at % 5 * 11 + 1, at + 1);
-                let id = ["".into(), format!(",request-{at}"), format!(",{export}-row-{}", at - start)];
-                format!(
-                    "{},{}{}{}\n",
-                    &time[..time_width],
-                    tokens[at],
-                    id[usize::from(ids)],
-                    ",ok".repeat(has_remark.into())
-                )
-            };
-            let header =
-                format!("time,tokens{}{}\n", ",id".repeat((ids > 0).into()), ",remark".repeat(has_remark.into()));
-            let file = header + &String::from_iter((start..end).map(row));
-            let found = overlap_of(&counted, &file);
-            // A key that is counted adds nothing, whatever its row says.
-            let is_new = |(at, event): &(u64, Value)| {
-                !found.certain.contains(at)
-                    && !found.likely.contains(at)
-                    && counted.iter().all(|it| it["id"] != event["id"])
-            };
-            let new = Vec::from_iter((0..).zip(events(&file)).filter(is_new));
-            counted.extend(new.into_iter().map(|(_, event)| event));
-            let sum: u64 = counted
-                .iter()
-                .map(|it| it["data"]["tokens"].to_string().trim_matches('"').parse::<u64>().unwrap())
-                .sum();
-            assert_eq!(sum, tokens[..end].iter().sum::<u64>(), "seed {seed}, after\n{file}");
-        }
-    }
-}
-
-#[test]
-fn counted_usage_is_recognised_in_any_shape_and_other_usage_of_the_same_hour_is_not() {
-    let file = |header: &str, rows: &[&str]| {
-        rows.iter().fold(format!("time,{header}\n"), |file, row| format!("{file}2024-05-05 09:{row}\n"))
-    };
-    let plain = file("tokens", &["00:01.25,60", "10:02.75,40"]);
-    let named = file("tokens,id", &["00:01.25,60,a", "10:02.75,40,b"]);
-    let widened = file("tokens,remark,cached", &["00:01.25,60,x,5", "10:02.75,40,y,7"]);
-    let coarse = file("tokens", &["00:01,60", "10:03,40"]);
-    let dates = "time,tokens\n2024-05-05,60\n2024-05-05,40\n".to_owned();
-    for (first, second, expected) in [
-        (&plain, &plain, [2, 0]),
-        (&plain, &named, [0, 2]),
-        (&named, &plain, [0, 2]),
-        (&plain, &widened, [0, 2]),
-        (&widened, &plain, [0, 2]),
-        (&plain, &coarse, [0, 2]),
-        (&coarse, &plain, [0, 2]),
-        (&plain, &dates, [0, 2]),
-        (&dates, &plain, [0, 2]),
-        (&dates, &dates.replace("05-05", "05-06"), [0, 0]),
-        (&named, &file("tokens,id,remark", &["00:01.25,60,a,x", "20:00,1,c,y"]), [1, 0]),
-        (&named, &file("tokens,id", &["00:01.25,60,1", "10:02.75,40,2"]), [0, 2]),
-        (&plain, &file("tokens,x", &["00:01.25,60,1", "00:01.25,60,1", "30:00,1,1", "40:00,1,1"]), [0, 1]),
-        (&plain, &file("tokens", &["00:01.25,-60", "10:02.75,41"]), [0, 0]),
-        // A second server has one equal request by chance.
-        (&named, &file("tokens,id", &["00:01.25,60,c", "05:00,3,d", "15:00,4,e"]), [0, 0]),
-    ] {
-        assert_eq!(repeated(&events(first), second), expected, "{first}then\n{second}");
-    }
-    let mut live = events(&named);
-    live.iter_mut().for_each(|event| event["source"] = json!("/usage"));
-    assert_eq!(repeated(&live[..1], &named), [1, 0]);
-}
-
-#[test]
-fn the_first_row_of_an_hourly_export_does_not_stand_for_its_whole_day() {
-    let first = events("time,tokens\n2024-05-05 00:00,10\n2024-05-05 01:00,10\n");
-    assert_eq!(repeated(&first, "time,tokens\n2024-05-05 01:00,10\n2024-05-05 02:00,10\n"), [1, 0]);
 }
 
 #[test]

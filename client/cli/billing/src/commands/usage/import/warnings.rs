@@ -1,32 +1,34 @@
 //! Warns of usage that an import leaves without a meter or a price, and of the customers that `--drop-missing` does not change.
 
+use super::check::entry::has_source;
 use super::events::Totals;
-use super::missing::BY_ZEROS;
-use super::{Import, MAX_NAMED};
+use super::options::{BY_ZEROS, Import, MAX_NAMED};
 use crate::commands::invoice::lines::item;
 use crate::commands::usage::counted::{self, Days, Parts};
 use std::collections::{BTreeMap, BTreeSet};
 use tercet::terminal::grouped;
 use tercet_cli_apply::declared::Cluster;
-use tercet_cli_kit::meters::SUPERSEDES_NOTHING;
 use tercet_core::billing::rating::PriceBook;
-use tercet_core::billing::{BillingSpec, CUSTOMER, CustomerSpec, PRICE, PriceSpec};
+use tercet_core::billing::{BillingSpec, CUSTOMER, CustomerSpec, METER, MeterSpec, PRICE, PriceSpec};
 use tercet_core::ids::TenantId;
 
 /// The most customers and audit log entries that are searched for a warning about customers that a file lacks.
 const MAX_ABSENT_CUSTOMERS: usize = 1_000;
 const MAX_ABSENT_ENTRIES: u64 = 100_000;
 
-pub(super) async fn about(cluster: &Cluster<'_>, knows_meters: bool, totals: &Totals, total: u64) -> Vec<String> {
-    let mut warnings = Vec::from_iter(totals.supersedes.then(|| SUPERSEDES_NOTHING.to_owned()));
+pub(super) async fn about(cluster: &Cluster<'_>, totals: &Totals, total: u64) -> Vec<String> {
+    let mut warnings = Vec::new();
     if total == 0 {
         warnings.push("the file has no rows".into());
-    } else if !knows_meters {
-        warnings.push("this account may not read the meters, so the rows were not checked against them".into());
     } else if totals.unmetered > 0 {
         let events = grouped(totals.unmetered);
         warnings
             .push(format!("no meter reads {events} of the events; they count once one does. See `tercet get meter`"));
+    }
+
+    // Only an administrator sees the meters by name, and all customers and prices.
+    if !cluster.specs::<MeterSpec>(METER).await.is_ok_and(|meters| !meters.is_empty()) {
+        return warnings;
     }
     let Ok(declared) = cluster.specs::<CustomerSpec>(CUSTOMER).await else { return warnings };
     let mut unknown = Vec::from_iter(totals.customers.iter().filter(|name| !declared.contains_key(*name)).cloned());
@@ -64,7 +66,7 @@ pub(super) async fn absent_customers(
         let parts = Parts::of(&cluster.client, tenant, Some(&absent).filter(|it| it.len() <= MAX_ABSENT_CUSTOMERS)?);
         let parts = parts.await.ok().filter(|it| it.entries() <= MAX_ABSENT_ENTRIES && !declared.is_empty())?;
         let read = parts.read(&cluster.client, tenant, false, |page| {
-            for event in counted::contents(tenant, page.events).filter(|it| command.has_source(it)) {
+            for event in counted::contents(tenant, page.events).filter(|it| has_source(command, it)) {
                 let read = page
                     .meters
                     .iter()

@@ -1,8 +1,8 @@
 //! The values by which a row of the file and a counted event are compared.
 
-use super::missing::SOURCE;
-use super::overlap::{DAY, MAX_ZONE_SHIFT, MINUTE, ZONE_STEP, hash, millis, nanos, source};
-use super::rows::{WRITTEN_TIME, is_derived};
+use super::super::ids::{hash, is_derived};
+use super::super::options::{Import, SOURCE};
+use super::super::rows::WRITTEN_TIME;
 use crate::commands::usage::counted::attribute;
 use std::collections::{BTreeSet, HashMap};
 use tercet_core::billing::{Day, MeterSpec, Quantity, customer_name};
@@ -10,6 +10,17 @@ use tercet_core::canonical::{self, Json};
 use tercet_core::content::Content;
 use tercet_core::ids::EventKey;
 use tercet_core::quote::escape;
+use tercet_core::time::WallMillis;
+
+const MILLISECOND: u128 = 1_000_000;
+pub const SECOND: u128 = 1_000 * MILLISECOND;
+pub const MINUTE: u128 = 60 * SECOND;
+pub const DAY: u128 = 1_440 * MINUTE;
+/// Time zones differ by a multiple of `ZONE_STEP`, and by at most `MAX_ZONE_SHIFT`.
+const ZONE_STEP: u128 = 15 * MINUTE;
+pub const MAX_ZONE_SHIFT: u128 = 26 * 60 * MINUTE;
+/// The precisions in which exports write times, in nanoseconds.
+pub const PRECISIONS: [u128; 5] = [1, MILLISECOND, SECOND, MINUTE, DAY];
 
 /// The hashes of a field's name and value.
 pub(super) type Field = (u64, u64);
@@ -78,11 +89,6 @@ impl Entry {
         &self.dimensions[0].1
     }
 
-    /// The hash of its series, its time and its sign.
-    pub fn moment(&self) -> u64 {
-        hash(&(self.series(), self.time, self.is_negative()))
-    }
-
     /// The hash of its source, customer, type and dimensions.
     pub fn series(&self) -> u64 {
         hash(&(self.kind, &self.dimensions))
@@ -92,13 +98,20 @@ impl Entry {
         hash(&(self.kind, self.key.id()))
     }
 
-    pub fn version(&self, content: &Content) -> u64 {
-        hash(&(&self.key, self.time, &content.payload))
-    }
-
-    /// Only a mark records that a row with an ID had a date, and releases before 0.4.0 wrote none.
+    /// Whether its midnight may stand for a date. Only a mark records that of a row with an ID, and releases before 0.4.0 wrote none.
     pub fn may_be_date(&self) -> bool {
         self.has_id && !self.is_date && self.time.is_multiple_of(DAY)
+    }
+
+    /// The coarsest of the [`PRECISIONS`] that its time has.
+    pub fn precision(&self) -> u128 {
+        let fits = |step: &u128| self.time.is_multiple_of(*step) && (*step < DAY || self.is_date);
+        PRECISIONS.into_iter().rfind(fits).unwrap_or(1)
+    }
+
+    /// How long its usage lasts: a date spans its day, and a whole minute its minute.
+    pub fn length(&self) -> u128 {
+        Some(self.precision()).filter(|step| *step >= MINUTE).unwrap_or(1)
     }
 
     pub fn day(&self) -> Day {
@@ -149,7 +162,7 @@ impl Entry {
     }
 
     /// Whether this row is a changed version of the earlier row that it was matched with. IDs may only number a file's rows, so an ID
-    /// moves only with its values, and as far as a zone could move it.
+    /// moves only with its values, and as far as a zone could move it. A time that was only cut short is no change.
     pub fn revises(&self, earlier: &Self) -> bool {
         let is_changed = self.dimensions != earlier.dimensions
             || self.meters().chain(earlier.meters()).any(|at| self.quantities[at] != earlier.quantities[at]);
@@ -157,7 +170,7 @@ impl Entry {
             shift @ 1.. if self.key == earlier.key => {
                 !is_changed && shift <= MAX_ZONE_SHIFT && shift.is_multiple_of(ZONE_STEP) && shift != DAY
             }
-            _ => is_changed,
+            shift => is_changed || shift >= MINUTE && !self.is_date && !earlier.is_date,
         }
     }
 
@@ -185,4 +198,33 @@ pub(super) fn total(entries: &[&Entry], meters: &[MeterSpec]) -> String {
     let named = used.filter_map(|(at, it)| Some(format!("{}={}", escape(it.quantity.as_ref()?), Quantity(sum(at)))));
     let named = Vec::from_iter(BTreeSet::from_iter(named));
     if named.is_empty() { "no quantity".into() } else { named.join(" ") }
+}
+
+/// The event's source, or nothing if that is the importer's default, which differs by customer.
+pub(super) fn source(event: &Content) -> &str {
+    let [event_type, customer] = ["type", "subject"].map(|name| attribute(event, name).unwrap_or_default());
+    Some(event.key.source()).filter(|it| *it != tercet::import_source(event_type, customer)).unwrap_or_default()
+}
+
+/// Reads an RFC 3339 time as nanoseconds since 1970.
+fn nanos(time: &str) -> Option<u128> {
+    let fraction = time.split_once('.').map_or("", |it| it.1).chars().take_while(char::is_ascii_digit);
+    let nanos: u128 = format!("{:0<6}", String::from_iter(fraction.skip(3).take(6))).parse().ok()?;
+    Some(u128::from(WallMillis::from_rfc3339(time)?.0) * MILLISECOND + nanos)
+}
+
+pub(super) fn millis(nanos: u128) -> WallMillis {
+    WallMillis((nanos / MILLISECOND) as u64)
+}
+
+/// Whether an event has the source of the command's rows, or one that `--was` names.
+pub fn has_source(command: &Import, event: &Content) -> bool {
+    let (own, source) = (command.mapping.source.as_deref().unwrap_or_default(), source(event));
+    own == source || own == event.key.source() || command.was.names(SOURCE, source)
+}
+
+/// Chooses among the meters that `read` an event: the required ones if there are any, because every valid row has their quantities.
+pub(super) fn compared_meters(meters: &[MeterSpec], read: impl Iterator<Item = usize>) -> Vec<usize> {
+    let (optional, required): (Vec<_>, Vec<_>) = read.partition(|at| meters[*at].optional);
+    if required.is_empty() { optional } else { required }
 }

@@ -1,19 +1,29 @@
 //! Another `--zone` can give a row the time, the values and therefore the ID of a different row, such as the first of the next file.
 //! This file tells the two apart by their recorded times, so that both count. Where those do not decide, a flag must.
 
-use super::entry::Entry;
+use super::super::ids::hash;
+use super::super::reversal::Reversed;
+use super::entry::{Entry, MINUTE, has_source};
 use super::history::History;
-use super::overlap::{MINUTE, Overlap, each_row, hash};
 use std::collections::{HashMap, HashSet};
 use tercet_cli_kit::exit::Failure;
 
-pub(super) fn compare(history: &History<'_>, overlap: &mut Overlap) -> Result<(), Failure> {
+#[derive(Default)]
+pub(super) struct Rezoned {
+    /// An earlier import read the file's times in another zone, so only the written times are comparable.
+    pub is_reread: bool,
+    /// The lines that equal an earlier row with another written time, and may or may not be that row.
+    pub undecided: Vec<u64>,
+}
+
+/// Also reserves in `reversed` the keys that belong to other rows than the file's.
+pub(super) fn compare(history: &History<'_>, reversed: &mut Reversed) -> Result<Rezoned, Failure> {
     let History { command, meters, survey, .. } = history;
     // Reversed rows are included, so that an interrupted import can continue.
     let earlier = history.events.iter().filter(|it| !it.entry.has_id && survey.has_slot(&it.entry));
-    let earlier = Vec::from_iter(earlier.filter(|it| command.has_source(&it.content)).map(|it| it.read(meters)));
+    let earlier = Vec::from_iter(earlier.filter(|it| has_source(command, &it.content)).map(|it| it.read(meters)));
     if earlier.iter().all(|it| it.written.is_none()) {
-        return Ok(());
+        return Ok(Rezoned::default());
     }
     let series =
         |it: &Entry| if command.was.values.is_empty() { hash(&(it.kind, &it.dimensions[1..])) } else { it.kind };
@@ -35,7 +45,7 @@ pub(super) fn compare(history: &History<'_>, overlap: &mut Overlap) -> Result<()
     let (mut places, mut settled, mut repeated) = (HashSet::new(), HashSet::new(), HashSet::new());
     let (mut moved_from, mut equal, mut has_unequal) = (HashSet::new(), Vec::new(), false);
     let (mut is_unchanged, mut is_repeated) = (true, true);
-    each_row((history.open)()?, history.tenant, |_, line, content, row| {
+    history.file.each_row(&Reversed::default(), |_, line, content, row| {
         let Some(row) = row.written.map(|_| row.read(content, meters)) else { return };
         places.insert(place(&row));
         if unmoved.contains(&place(&row)) {
@@ -63,8 +73,8 @@ pub(super) fn compare(history: &History<'_>, overlap: &mut Overlap) -> Result<()
     // If the file's own row is counted beside an equal one, an earlier import has already told the two apart.
     let is_other = |it: &&Entry| is_reread && it.written.is_some() || settled.contains(&values(it, it.time));
     let others = Vec::from_iter(counted().filter(|it| !places.contains(&place(it))).filter(is_other));
-    others.iter().for_each(|it| overlap.reversed.reserve(&it.key));
-    overlap.undecided.extend(equal.iter().filter(|_| is_open && !is_reread).map(|(line, ..)| *line));
-    overlap.is_reread = is_reread || !others.is_empty();
-    Ok(())
+    others.iter().for_each(|it| reversed.reserve(&it.key));
+
+    let undecided = equal.iter().filter(|_| is_open && !is_reread).map(|(line, ..)| *line).collect();
+    Ok(Rezoned { is_reread: is_reread || !others.is_empty(), undecided })
 }

@@ -1,8 +1,11 @@
 //! Finds the rows of a file that repeat erased usage. Only its tag, its customer, its day and what the meters read are left to compare.
 
-use super::history::History;
-use super::overlap::{MAX_EXAMPLES, Match, Overlap, compared_meters, each_row, hash, is_beyond_chance};
-use super::rows::Rows;
+use super::super::ids::hash;
+use super::super::options::MAX_NAMED;
+use super::super::rows::Rows;
+use super::entry::compared_meters;
+use super::file::File;
+use super::findings::Findings;
 use crate::commands::usage::counted::Days;
 use crate::sheet::names;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -35,7 +38,6 @@ pub(super) struct Erased {
 
 /// A row that has the customer, the day and a meter of an erased event.
 struct Candidate {
-    number: u64,
     line: u64,
     key: EventKey,
     readings: Vec<Reading>,
@@ -65,28 +67,28 @@ impl Erased {
         }
     }
 
-    /// Adds the rows that repeat erased usage to the certain ones, or under a new ID to the likely ones.
+    /// Adds the rows that repeat erased usage to the counted ones, or under a new ID to the equal ones.
     pub async fn compare(
         mut self,
         cluster: &Cluster<'_>,
-        history: &History<'_>,
+        file: File<'_>,
         replaces: bool,
-        overlap: &mut Overlap,
+        found: &mut Findings,
     ) -> Result<(), Failure> {
         if self.events.is_empty() {
             return Ok(());
         }
         let erased: HashSet<_> = self.events.values().flat_map(|event| &event.0).map(|it| it.counter).collect();
-        let (tenant, mut candidates, mut matches) = (history.tenant, Vec::new(), BTreeMap::new());
-        each_row((history.open)()?.after(&overlap.reversed), tenant, |number, line, content, row| {
-            let is_counted = overlap.certain.contains(&number) || overlap.likely.contains(&number);
-            matches.insert(number, if is_counted { Match::Key } else { Match::None });
-            let readings = if is_counted { Vec::new() } else { self.read(content) };
+        let (tenant, mut candidates, mut met) = (file.tenant, Vec::new(), HashSet::new());
+        file.each_row(&found.reversed, |_, line, content, row| {
+            let key = hash(&row.key);
+            let is_known = found.counted.contains(&key) || found.equal.contains(&key) || !met.insert(key);
+            let readings = if is_known { Vec::new() } else { self.read(content) };
             if readings.iter().any(|it| erased.contains(&it.counter)) {
-                overlap.zeros.extend(readings.iter().all(|it| it.quantity == 0).then_some(number));
-                candidates.push(Candidate { number, line, key: row.key, readings });
+                candidates.push(Candidate { line, key: row.key, readings });
             }
         })?;
+
         let keys = Vec::from_iter(candidates.iter().map(|row| &row.key));
         let taken = cluster.client.taken_keys_with_erased(tenant, &keys).await?;
         let mut new_rows = Vec::new();
@@ -95,23 +97,24 @@ impl Erased {
                 new_rows.push(row);
                 continue;
             }
-            matches.insert(row.number, Match::Key);
             if let Some((readings, meters)) = tag.and_then(|tag| self.events.get(&tag))
                 && row.readings.iter().filter(|it| it.meter < *meters).eq(readings)
             {
-                overlap.certain.insert(row.number);
+                found.counted.insert(hash(&row.key));
             }
         }
         // An event whose ID is in the file matches no other row.
         taken.iter().filter_map(|(_, tag)| *tag).for_each(|tag| _ = self.events.remove(&tag));
         let keys = self.match_by_values(&new_rows);
-        matches.extend(new_rows.iter().filter(|row| keys.contains(&row.key)).map(|row| (row.number, Match::Values)));
-        let repeats = !replaces && is_beyond_chance(&Vec::from_iter(matches.into_values()));
-        let (repeated, others): (Vec<_>, Vec<_>) = new_rows.iter().partition(|row| repeats && keys.contains(&row.key));
-        overlap.likely.extend(repeated.iter().map(|row| row.number));
-        let used = repeated.iter().filter(|row| !overlap.zeros.contains(&row.number));
+        let (repeated, others): (Vec<_>, Vec<_>) =
+            new_rows.iter().partition(|row| !replaces && keys.contains(&row.key));
+        found.equal.extend(repeated.iter().map(|row| hash(&row.key)));
+
+        let used = Vec::from_iter(repeated.iter().filter(|row| row.readings.iter().any(|it| it.quantity != 0)));
         let example = |line| format!("line {line}: erased usage of that day had these quantities; its time is unknown");
-        overlap.examples.extend(used.take(MAX_EXAMPLES - overlap.examples.len()).map(|row| example(row.line)));
+        found.repeats.count += used.len();
+        found.repeats.examples.extend(used.iter().take(MAX_NAMED).map(|row| example(row.line)));
+
         // A new ID does not tell a row apart, because the erased row may have had none. So any other row may restate the erased usage
         // that the repeated rows do not account for.
         let mut left = HashMap::<u64, i128>::new();
@@ -120,10 +123,7 @@ impl Erased {
             left.entry(it.counter).and_modify(|sum| *sum -= it.quantity);
         }
         let may_restate = |it: &Reading| it.quantity > 0 && left.get(&it.counter).is_some_and(|sum| *sum > 0);
-        overlap
-            .on_erased_days
-            .extend(others.iter().filter(|row| row.readings.iter().any(may_restate)).map(|it| it.line));
-        overlap.on_erased_days.dedup();
+        found.on_erased_days.extend(others.iter().filter(|row| row.readings.iter().any(may_restate)).map(|it| it.line));
         Ok(())
     }
 
@@ -152,7 +152,7 @@ impl Erased {
         };
         for Candidate { key, readings, .. } in rows {
             // In reverse, a set of meters comes before the same set without its latest ones, so the closest match is taken.
-            if !keys.contains(key) && compared.iter().rev().any(|meters| take_match(values(readings, meters))) {
+            if compared.iter().rev().any(|meters| take_match(values(readings, meters))) {
                 keys.insert(key);
             }
         }
